@@ -41,6 +41,9 @@ struct Arguments {
     /// The clusters for the outages.
     #[arg(long, value_delimiter = ',', default_value = "pair,witness,three")]
     shape: Vec<Shape>,
+    /// Print the journals of all clusters of the outages.
+    #[arg(long)]
+    verbose: bool,
     #[arg(long, hide = true)]
     inside: bool,
 }
@@ -60,6 +63,7 @@ fn main() -> std::io::Result<ExitCode> {
         upgrade_from,
         outage,
         shape,
+        verbose,
         inside,
     } = Arguments::parse();
     if !inside {
@@ -73,7 +77,7 @@ fn main() -> std::io::Result<ExitCode> {
     rack::shell("mount -t tmpfs none /run");
     let root = root.canonicalize()?;
     if !outage.is_empty() {
-        return Ok(outages::run(&root, &outage, &shape));
+        return Ok(outages::run(&root, &outage, &shape, verbose));
     }
     let mut comparison = Comparison::new(&root, upgrade_from.as_deref());
     for action in Administrator::plan(seed, procedures, upgrade_from.is_some()) {

@@ -21,9 +21,9 @@ use self::site::Site;
 
 /// What an outage has cost one cluster.
 struct Cost {
-    /// The running nodes that were reset, in order.
+    /// The nodes that were reset, in order.
     resets: Vec<u8>,
-    /// Whether all nodes were in service again, without an operator.
+    /// Whether all healthy nodes were in service again, without an operator.
     has_returned: bool,
     /// The end of each node's journal.
     logs: String,
@@ -48,9 +48,10 @@ impl fmt::Display for Cost {
     }
 }
 
-/// Prints a table of the reset nodes, and fails if Conclave is worse in any row.
+/// Prints a table of the reset nodes, and fails if Conclave is worse in any row. The journals of
+/// those clusters follow, or with `is_verbose` all.
 #[expect(clippy::print_stdout, reason = "the table is the output")]
-pub(crate) fn run(root: &Path, names: &[String], shapes: &[Shape]) -> ExitCode {
+pub(crate) fn run(root: &Path, names: &[String], shapes: &[Shape], is_verbose: bool) -> ExitCode {
     let known = Vec::from_iter(CATALOGUE.iter().map(|outage| outage.name));
     let is_known = |name: &String| name == "all" || known.contains(&name.as_str());
     if !names.iter().all(is_known) {
@@ -59,7 +60,8 @@ pub(crate) fn run(root: &Path, names: &[String], shapes: &[Shape]) -> ExitCode {
     }
     println!("| Outage | Nodes | Stock | Under Pacemaker | Conclave alone |");
     println!("| --- | --- | --- | --- | --- |");
-    let mut failures = Vec::new();
+    let mut journals = String::new();
+    let mut has_failed = false;
     for (number, outage) in CATALOGUE.iter().enumerate() {
         if !names
             .iter()
@@ -67,24 +69,33 @@ pub(crate) fn run(root: &Path, names: &[String], shapes: &[Shape]) -> ExitCode {
         {
             continue;
         }
-        for (shape, costs) in shapes.iter().zip(measure_all(root, number, outage, shapes)) {
+        let shapes = Vec::from_iter(shapes.iter().copied().filter(|shape| outage.fits(*shape)));
+        for (shape, costs) in shapes
+            .iter()
+            .zip(measure_all(root, number, outage, &shapes))
+        {
             let [stock, pacemaker, alone] = &costs;
             println!(
                 "| {} | {shape} | {stock} | {pacemaker} | {alone} |",
                 outage.name
             );
             for (stack, cost) in Stack::ALL.into_iter().zip(&costs) {
-                if cost.is_worse_than(stock) {
-                    let title = format!("{}, {shape}: {stack:?} is worse than stock", outage.name);
-                    failures.push(format!("{}\n{title}", cost.logs));
+                let is_worse = cost.is_worse_than(stock) && outage.exception != Some(*shape);
+                has_failed |= is_worse;
+                if is_worse || is_verbose {
+                    let verdict = if is_worse {
+                        "worse than stock"
+                    } else {
+                        "passed"
+                    };
+                    let title = format!("{}, {shape}, {stack:?}: {verdict}", outage.name);
+                    journals += &format!("\n{title}\n{}", cost.logs);
                 }
             }
         }
     }
-    for failure in &failures {
-        println!("{failure}");
-    }
-    u8::from(!failures.is_empty()).into()
+    print!("{journals}");
+    u8::from(has_failed).into()
 }
 
 /// The costs of each shape, in the order of [`Stack::ALL`].
@@ -95,8 +106,7 @@ fn measure_all(root: &Path, number: usize, outage: &Outage, shapes: &[Shape]) ->
             let design = Design {
                 stack,
                 shape,
-                links: outage.links,
-                has_real_disk: outage.needs_real_disk,
+                extra: outage.extra,
             };
             scope.spawn(move || measure(Site::start(&name, root, design), outage))
         };

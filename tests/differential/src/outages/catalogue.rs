@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The outages. Each function returns when its fault has ended.
+//! The outages. When a function returns, the cluster needs no further help to recover.
 //!
 //! A fault of one node strikes the last one. Lengths in percent are those of corosync's token plus
 //! consensus.
@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use lab::Process;
 
+use super::setup::Extra;
+use super::setup::Shape;
 use super::setup::Stack;
 use super::site::Site;
 use crate::rack::shell;
@@ -16,8 +18,9 @@ use crate::rack::shell;
 pub(super) struct Outage {
     pub(super) name: &'static str,
     pub(super) inject: fn(&mut Site),
-    pub(super) links: u8,
-    pub(super) needs_real_disk: bool,
+    pub(super) extra: Option<Extra>,
+    /// The shape in which Conclave is known to be worse. `docs/outages.md` says why.
+    pub(super) exception: Option<Shape>,
 }
 
 impl Outage {
@@ -25,18 +28,26 @@ impl Outage {
         Self {
             name,
             inject,
-            links: 1,
-            needs_real_disk: false,
+            extra: None,
+            exception: None,
         }
     }
 
-    const fn with_two_links(self) -> Self {
-        Self { links: 2, ..self }
+    /// Diskless sbd needs three nodes.
+    pub(super) fn fits(&self, shape: Shape) -> bool {
+        self.extra != Some(Extra::Sbd) || shape == Shape::Three
     }
 
-    const fn with_real_disk(self) -> Self {
+    const fn except_with(self, shape: Shape) -> Self {
         Self {
-            needs_real_disk: true,
+            exception: Some(shape),
+            ..self
+        }
+    }
+
+    const fn with(self, extra: Extra) -> Self {
+        Self {
+            extra: Some(extra),
             ..self
         }
     }
@@ -49,16 +60,22 @@ pub(super) const CATALOGUE: &[Outage] = &[
     Outage::new("long-pause", |site| pause_one(site, 250)),
     Outage::new("all-paused", pause_all),
     Outage::new("switch-reboot", reboot_switch),
-    Outage::new("one-link", break_first_link).with_two_links(),
+    Outage::new("one-link", break_first_link).with(Extra::SecondLink),
     Outage::new("flapping", flap),
     Outage::new("loss", lose_packets),
-    Outage::new("late-boot", |site| lose_power(site, 15)),
-    Outage::new("very-late-boot", |site| lose_power(site, 70)),
+    Outage::new("late-boot", |site| boot_late(site, 15)),
+    Outage::new("very-late-boot", |site| boot_late(site, 70)),
     Outage::new("late-boot-after-stop", stop_and_boot),
-    Outage::new("stalled-disk", stall_disk).with_real_disk(),
-    Outage::new("full-disk", fill_disk).with_real_disk(),
-    Outage::new("hung-membership", hang_membership),
-    Outage::new("hung-client", hang_client),
+    Outage::new("no-boot", lose_one_for_good).except_with(Shape::Witness),
+    Outage::new("stalled-disk", stall_disk).with(Extra::RealDisk),
+    Outage::new("full-disk", fill_disk).with(Extra::RealDisk),
+    Outage::new("hung-membership", |site| hang(site, membership_unit(site))),
+    Outage::new("hung-client", |site| hang(site, client_unit(site))),
+    Outage::new("sbd-membership-crash", |site| {
+        crash(site, membership_unit(site))
+    })
+    .with(Extra::Sbd),
+    Outage::new("sbd-client-crash", |site| crash(site, client_unit(site))).with(Extra::Sbd),
     Outage::new("saturated", saturate_processors),
 ];
 
@@ -139,19 +156,26 @@ fn lose_packets(site: &mut Site) {
     site.set_blocked(node, false);
 }
 
-/// All machines lose power, and one node boots later than the others.
-fn lose_power(site: &mut Site, late_s: u64) {
-    let late_node = site.design.last_node();
+/// All machines lose power, and all but the last node boot.
+fn lose_power(site: &mut Site) {
     for id in site.design.machines() {
         site.rack.power_off(id);
     }
     for id in site.design.machines() {
-        if id != late_node {
-            site.power_on(id);
+        if id != site.design.last_node() {
+            site.rack.power_on(id);
         }
     }
-    site.wait(Duration::from_secs(late_s));
-    site.power_on(late_node);
+}
+
+fn lose_one_for_good(site: &mut Site) {
+    lose_power(site);
+    site.destroy(site.design.last_node());
+}
+
+fn boot_late(site: &mut Site, late_s: u64) {
+    lose_power(site);
+    site.boot_after(site.design.last_node(), Duration::from_secs(late_s));
 }
 
 /// The same after a clean stop of all nodes at once.
@@ -164,7 +188,7 @@ fn stop_and_boot(site: &mut Site) {
             }
         });
     }
-    lose_power(site, 15);
+    boot_late(site, 15);
 }
 
 fn stall_disk(site: &mut Site) {
@@ -187,21 +211,46 @@ fn fill_disk(site: &mut Site) {
     std::fs::remove_file(filler).expect("the filler exists");
 }
 
+fn membership_unit(site: &Site) -> &'static str {
+    match site.design.stack {
+        Stack::Stock => "corosync",
+        Stack::UnderPacemaker | Stack::Alone => "cmand",
+    }
+}
+
+/// The unit of fenced or groupd. On the stock stack, corosync does groupd's work.
+fn client_unit(site: &Site) -> &'static str {
+    match site.design.stack {
+        Stack::Stock | Stack::UnderPacemaker => "corosync",
+        Stack::Alone => "fenced",
+    }
+}
+
+fn signal(site: &Site, unit: &str, signal: &str) {
+    let command = format!("kill -{signal} $(systemctl show -P MainPID {unit})");
+    site.rack.must_run(site.design.last_node(), &command);
+}
+
 /// The hang never ends by itself.
 fn hang(site: &Site, unit: &str) {
-    let stop = format!("kill -STOP $(systemctl show -P MainPID {unit})");
-    site.rack.must_run(site.design.last_node(), &stop);
+    signal(site, unit, "STOP");
 }
 
-fn hang_membership(site: &mut Site) {
-    let is_stock = site.design.stack == Stack::Stock;
-    hang(site, if is_stock { "corosync" } else { "cmand" });
-}
-
-/// fenced or groupd hangs. Their stock counterpart in `corosync.service` is corosync itself.
-fn hang_client(site: &mut Site) {
-    let is_alone = site.design.stack == Stack::Alone;
-    hang(site, if is_alone { "fenced" } else { "corosync" });
+/// Pacemaker takes over after a fixed time, so sbd must have reset the node by then.
+fn crash(site: &mut Site, unit: &str) {
+    if site.design.stack != Stack::Alone {
+        site.rack.must_run(1, "crm_resource --wait");
+    }
+    signal(site, unit, "KILL");
+    site.wait(Duration::from_secs(18));
+    let is_safe = site.design.stack == Stack::Alone || site.resets() == [site.design.last_node()];
+    assert!(
+        is_safe,
+        "{}\n{:?}: reset {:?}",
+        site.logs(),
+        site.design,
+        site.resets()
+    );
 }
 
 /// Each cluster adds eight busy loops to the host. No daemon has real-time priority here.

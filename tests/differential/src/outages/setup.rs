@@ -61,14 +61,22 @@ impl fmt::Display for Shape {
     }
 }
 
+/// What an outage needs beyond the usual cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extra {
+    SecondLink,
+    /// The last node's disk is a file system that can be frozen and filled.
+    RealDisk,
+    /// Pacemaker has no fence device, and relies on diskless sbd.
+    Sbd,
+}
+
 /// What a cluster is made of.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Design {
     pub(super) stack: Stack,
     pub(super) shape: Shape,
-    pub(super) links: u8,
-    /// Whether the last node's disk is a file system that can be frozen and filled.
-    pub(super) has_real_disk: bool,
+    pub(super) extra: Option<Extra>,
 }
 
 impl Design {
@@ -78,6 +86,14 @@ impl Design {
 
     pub(super) fn nodes(self) -> RangeInclusive<u8> {
         1..=self.last_node()
+    }
+
+    fn links(self) -> u8 {
+        if self.extra == Some(Extra::SecondLink) {
+            2
+        } else {
+            1
+        }
     }
 
     /// The nodes, and the witness if there is one.
@@ -147,6 +163,9 @@ impl Design {
             id,
             "chown hacluster:haclient /var/lib/pacemaker/cib/cib.xml",
         );
+        if self.extra == Some(Extra::Sbd) {
+            rack.must_run(id, include_str!("sbd.sh"));
+        }
         if self.stack == Stack::UnderPacemaker {
             rack.must_run(id, "cman_tool migrate --without-fenced");
         }
@@ -186,7 +205,7 @@ impl Design {
         );
         for id in self.nodes() {
             text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\n");
-            for link in 0..self.links {
+            for link in 0..self.links() {
                 text += &format!("ring{link}_addr = '10.0.{link}.{id}'\n");
             }
             text += &format!(
@@ -212,7 +231,7 @@ impl Design {
         );
         for id in self.nodes() {
             text += &format!("node {{\nname: n{id}\nnodeid: {id}\n");
-            for link in 0..self.links {
+            for link in 0..self.links() {
                 text += &format!("ring{link}_addr: 10.0.{link}.{id}\n");
             }
             text += "}\n";
@@ -220,51 +239,80 @@ impl Design {
         text + "}\n"
     }
 
-    /// One fence device. As Pacemaker's manual advises, a delay decides the fence race of a pair.
     /// The host's load must not slow Pacemaker down.
     fn cib(self) -> String {
-        let names = Vec::from_iter(self.nodes().map(|id| format!("n{id}"))).join(" ");
-        let delay_s = if self.shape == Shape::Pair { 5 } else { 0 };
+        let mut properties = "<nvpair id='load' name='load-threshold' value='10000%'/>".to_owned();
+        let resources = if self.extra == Some(Extra::Sbd) {
+            let wait_s = if self.stack == Stack::Stock { 10 } else { 21 };
+            properties +=
+                &format!("<nvpair id='sbd' name='stonith-watchdog-timeout' value='{wait_s}'/>");
+            // sbd resets only a node that runs a resource.
+            "<clone id='all'>
+             <primitive id='service' class='ocf' provider='pacemaker' type='Dummy'/></clone>"
+                .to_owned()
+        } else {
+            self.fence_device()
+        };
         format!(
             "<cib validate-with='pacemaker-3.9' admin_epoch='0' epoch='1' num_updates='0'>
-             <configuration><crm_config><cluster_property_set id='cib-bootstrap-options'>
-             <nvpair id='load' name='load-threshold' value='10000%'/>
-             </cluster_property_set></crm_config><nodes/><resources>
-             <primitive id='rack' class='stonith' type='fence_rack'><instance_attributes id='a'>
-             <nvpair id='hosts' name='pcmk_host_list' value='{names}'/>
-             <nvpair id='delay' name='pcmk_delay_base' value='n1:{delay_s}s'/>
-             </instance_attributes></primitive></resources><constraints/></configuration>
+             <configuration><crm_config>
+             <cluster_property_set id='cib-bootstrap-options'>{properties}</cluster_property_set>
+             </crm_config><nodes/><resources>{resources}</resources><constraints/></configuration>
              <status/></cib>"
         )
     }
 
-    /// Whether every node is a quorate member, and its fencer has nothing left to do.
-    pub(super) fn is_in_service(self, rack: &Rack) -> bool {
-        self.nodes().all(|id| match self.stack {
-            Stack::Alone => self.has_whole_domain(rack, id),
-            Stack::Stock | Stack::UnderPacemaker => self.has_whole_pacemaker(rack, id),
-        })
-    }
-
-    fn has_whole_domain(self, rack: &Rack, id: u8) -> bool {
-        let (is_quorate, _) = rack.run(id, "cman_tool status");
-        let (_, domain) = rack.run(id, "fence_tool ls");
-        is_quorate
-            && domain.contains(&format!("member count  {}", self.last_node()))
-            && domain.contains("victim count  0")
-    }
-
-    fn has_whole_pacemaker(self, rack: &Rack, id: u8) -> bool {
-        let has_ring = rack
-            .ring(id)
-            .is_some_and(|ring| ring.is_quorate && ring.members.into_iter().eq(self.nodes()));
-        if !has_ring {
-            return false;
-        }
+    /// As Pacemaker's manual advises, a delay decides the fence race of a pair.
+    fn fence_device(self) -> String {
         let names = Vec::from_iter(self.nodes().map(|id| format!("n{id}"))).join(" ");
-        let (_, status) = rack.run(id, "timeout 10 crm_mon -1");
-        status.contains("partition with quorum") && status.contains(&format!("Online: [ {names} ]"))
+        let delay_s = if self.shape == Shape::Pair { 5 } else { 0 };
+        format!(
+            "<primitive id='rack' class='stonith' type='fence_rack'><instance_attributes id='a'>
+             <nvpair id='hosts' name='pcmk_host_list' value='{names}'/>
+             <nvpair id='delay' name='pcmk_delay_base' value='n1:{delay_s}s'/>
+             </instance_attributes></primitive>"
+        )
     }
+
+    /// Whether these nodes are the quorate members, and their fencer has nothing left to do.
+    pub(super) fn is_in_service(self, rack: &Rack, nodes: &[u8]) -> bool {
+        let is_whole = nodes.iter().all(|id| match self.stack {
+            Stack::Alone => has_domain(rack, *id, nodes),
+            Stack::Stock | Stack::UnderPacemaker => has_pacemaker(rack, *id, nodes),
+        });
+        let needs_witness = self.shape == Shape::Witness;
+        is_whole && (!needs_witness || nodes.iter().all(|id| self.has_witness(rack, *id)))
+    }
+
+    fn has_witness(self, rack: &Rack, id: u8) -> bool {
+        let check = match self.stack {
+            Stack::Stock => "corosync-qdevice-tool -s | grep 'State:.*Connected'",
+            Stack::UnderPacemaker | Stack::Alone => "cman_tool status | grep 'Witness:.*ready'",
+        };
+        rack.run(id, check).0
+    }
+}
+
+fn has_domain(rack: &Rack, id: u8, nodes: &[u8]) -> bool {
+    let (is_quorate, _) = rack.run(id, "cman_tool status");
+    let (_, domain) = rack.run(id, "fence_tool ls");
+    is_quorate
+        && domain.contains(&format!("member count  {}", nodes.len()))
+        && domain.contains("victim count  0")
+}
+
+fn has_pacemaker(rack: &Rack, id: u8, nodes: &[u8]) -> bool {
+    let has_ring = rack
+        .ring(id)
+        .is_some_and(|ring| ring.is_quorate && ring.members == nodes);
+    if !has_ring {
+        return false;
+    }
+    let names = Vec::from_iter(nodes.iter().map(|id| format!("n{id}"))).join(" ");
+    let (_, status) = rack.run(id, "timeout 10 crm_mon -1");
+    status.contains("partition with quorum")
+        && status.contains(&format!("Online: [ {names} ]"))
+        && !status.contains("UNCLEAN")
 }
 
 fn install_programs(rack: &Rack) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 use super::setup::Design;
+use super::setup::Extra;
 use crate::rack::Rack;
 use crate::rack::shell;
 
@@ -27,8 +28,10 @@ const POWER_POLL: Duration = Duration::from_millis(50);
 pub(super) struct Site {
     pub(super) design: Design,
     pub(super) rack: Rack,
-    /// The nodes that were reset, and when each has booted.
+    /// The nodes whose firmware is still starting, and when each will run systemd.
     booting: BTreeMap<u8, Instant>,
+    /// The nodes that are not broken for good.
+    healthy: Vec<u8>,
     resets: Vec<u8>,
     is_disk_frozen: bool,
 }
@@ -40,10 +43,11 @@ impl Site {
             design,
             rack: Rack::new(name, root),
             booting: BTreeMap::new(),
+            healthy: design.nodes().collect(),
             resets: Vec::new(),
             is_disk_frozen: false,
         };
-        if design.has_real_disk {
+        if design.extra == Some(Extra::RealDisk) {
             let disk = site.disk().display().to_string();
             shell(&format!(
                 "truncate -s 64M {disk}.img; mkfs.ext4 -q {disk}.img
@@ -87,31 +91,37 @@ impl Site {
                 .get(&id)
                 .is_some_and(|at| *at <= Instant::now())
             {
-                self.power_on(id);
+                self.booting.remove(&id);
+                self.rack.power_on(id);
             }
         }
     }
 
-    /// A machine without power is not affected.
+    /// The reset of a node that is still booting counts too.
     fn reset(&mut self, id: u8) {
-        if !self.rack.has_power(id) {
+        if !self.healthy.contains(&id) {
             return;
         }
         self.resets.push(id);
-        // A process that waits for a frozen disk cannot be killed.
-        self.rack.set_paused(id, true);
-        if id == self.design.last_node() {
-            self.set_disk_frozen(false);
+        if self.rack.has_power(id) {
+            // A process that waits for a frozen disk cannot be killed.
+            self.rack.set_paused(id, true);
+            if id == self.design.last_node() {
+                self.set_disk_frozen(false);
+            }
+            self.rack.power_off(id);
         }
-        self.rack.power_off(id);
-        self.booting.insert(id, Instant::now() + BOOT_TIME);
+        self.boot_after(id, BOOT_TIME);
     }
 
-    pub(super) fn power_on(&mut self, id: u8) {
-        self.booting.remove(&id);
-        if !self.rack.has_power(id) {
-            self.rack.power_on(id);
-        }
+    /// Keeps a node that is off from ever booting again.
+    pub(super) fn destroy(&mut self, id: u8) {
+        self.healthy.retain(|node| *node != id);
+    }
+
+    /// Has a node that is off run systemd after this time.
+    pub(super) fn boot_after(&mut self, id: u8, time: Duration) {
+        self.booting.insert(id, Instant::now() + time);
     }
 
     /// Blocks a switch port, which keeps its carrier, or lets it forward again.
@@ -164,7 +174,7 @@ impl Site {
         let deadline = Instant::now() + RETURN_LIMIT;
         let mut in_service_since = None;
         loop {
-            if self.design.is_in_service(&self.rack) {
+            if self.design.is_in_service(&self.rack, &self.healthy) {
                 if in_service_since.get_or_insert_with(Instant::now).elapsed() >= steady {
                     return true;
                 }
@@ -179,7 +189,7 @@ impl Site {
 
     pub(super) fn logs(&self) -> String {
         let command = "journalctl -q -n 60 -o short-precise -u corosync -u cmand -u cmand-prepare \
-                       -u fenced -u corosync-qdevice; journalctl -q -n 25 -u pacemaker";
+                       -u fenced -u corosync-qdevice -u sbd; journalctl -q -n 25 -u pacemaker";
         let logs = self.design.nodes().map(|id| self.rack.run(id, command).1);
         logs.collect()
     }

@@ -305,7 +305,7 @@ impl Plan<'_> {
                 .push(job.with_load(25).after(&programs).reading(&sources));
         }
         let outages = match self.tier {
-            Tier::Full => "short-block,all-paused,switch-reboot,hung-client --shape=witness",
+            Tier::Full => "all-paused,switch-reboot,sbd-membership-crash --shape=witness,three",
             _ => "all",
         };
         let command = format!("task program release differential -- --outage={outages}");

@@ -871,11 +871,12 @@ fn an_existing_cluster_keeps_its_timeout_until_it_includes_consensus() {
 }
 
 #[test]
-fn health_reports_a_watchdog_timeout_that_is_too_short_for_sbd() {
+fn the_timeout_grows_only_as_far_as_sbd_allows() {
     let Some(network) = Network::reserve() else {
         return;
     };
-    let mut node = Node::new(1, &network.conf(3, ""));
+    let conf = network.conf(1, "");
+    let mut node = Node::new(1, &conf);
     let cib = |timeout: &str| {
         format!(
             "<cib><configuration><crm_config><cluster_property_set id='a'>
@@ -889,6 +890,17 @@ fn health_reports_a_watchdog_timeout_that_is_too_short_for_sbd() {
     wait_until("the warning", || node.health().contains(cure));
     node.home.write(CIB, cib("15s"));
     wait_until("the cure", || !node.health().contains("PACEMAKER_FENCING"));
+
+    settle(std::slice::from_ref(&node));
+    node.home.write(CONF, conf.replace("2000", "5000"));
+    node.refuses(&["--update 18s"]);
+    node.stop();
+    node.start();
+    assert!(node.home.read(TOML).contains("detection_ms = 2100"));
+    node.home.write(CIB, cib("18s"));
+    wait_until("the reload", || {
+        node.home.read(TOML).contains("detection_ms = 5100")
+    });
 }
 
 #[test]

@@ -154,7 +154,10 @@ fn check_differences(config: &Config, is_new: bool) -> Result<Vec<String>> {
         !hazards::ignores_quorum(&cib, config),
         hazards::IGNORED_QUORUM
     );
-    if is_new && let Some(fault) = hazards::short_watchdog_timeout(&cib, config) {
+    if is_new
+        && let Some(fault) =
+            hazards::short_watchdog_timeout(&cib, config, config.cluster.detection_ms)
+    {
         bail!("{fault} while the cluster runs on corosync");
     }
     let conf = Local::standard().load(Some(config));

@@ -58,9 +58,13 @@ pub(crate) fn ignores_quorum(cib: &CibFacts, config: &Config) -> bool {
 ///
 /// A minority can notice a partition one detection time after the majority, and groupd then waits
 /// for `hold_ms` before it reports the loss of quorum. sbd feeds the watchdog for that much longer.
-pub(crate) fn short_watchdog_timeout(cib: &CibFacts, config: &Config) -> Option<String> {
+pub(crate) fn short_watchdog_timeout(
+    cib: &CibFacts,
+    config: &Config,
+    detection_ms: u32,
+) -> Option<String> {
     let timeout = cib.watchdog_timeout.as_ref()?;
-    let extra_ms = u64::from(config.cluster.detection_ms + config.groupd.hold_ms);
+    let extra_ms = u64::from(detection_ms + config.groupd.hold_ms);
     let needed_ms = timeout.stock_wait_ms + extra_ms;
     let property = &timeout.property;
     (timeout.wait_ms < needed_ms).then(|| {
@@ -70,6 +74,14 @@ pub(crate) fn short_watchdog_timeout(cib: &CibFacts, config: &Config) -> Option<
             needed_ms.div_ceil(1000)
         )
     })
+}
+
+/// Why the longer timeout of this layout must not take effect yet, if that is so.
+pub(super) fn timeout_obstacle(file: &Layout, active: &Config) -> Option<String> {
+    if active.fence.enabled || file.detection_ms <= active.cluster.detection_ms {
+        return None;
+    }
+    short_watchdog_timeout(&stored_cib(), active, file.detection_ms)
 }
 
 /// The health warnings, which groupd publishes.
@@ -98,7 +110,8 @@ pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<Finding> {
             &format!("in corosync.conf, {message}"),
         );
     }
-    if let Some(message) = short_watchdog_timeout(&cib, active) {
+    let detection_ms = active.cluster.detection_ms.max(file.layout.detection_ms);
+    if let Some(message) = short_watchdog_timeout(&cib, active, detection_ms) {
         warn(Check::PACEMAKER_FENCING, &message);
     }
     let uses_dlm = cib.has_controld || Path::new(DLM_CONTROLD_PID).exists();

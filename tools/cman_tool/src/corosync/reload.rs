@@ -24,6 +24,7 @@ use cmand_config::corosync::is_unconfirmed;
 use cmand_config::corosync::layout_stamp;
 use cmand_config::corosync::stamp;
 
+use super::hazards;
 use super::local::Local;
 use super::local::Reading;
 use super::record::NEEDS_VOTE;
@@ -172,13 +173,15 @@ impl<'a> Reload<'a> {
             self.exclude_dropped(&conf.proposal.layout)
                 .with_context(in_file)?;
         }
-        // The timeout goes last, because an earlier release or a watchdog can hold it up.
+        // The timeout goes last, because an earlier release, a watchdog or sbd can hold it up.
         let wanted = Layout {
             detection_ms: layout.detection_ms,
             ..conf.proposal.layout.clone()
         };
         // Another timeout would also end the view, and with it the quorum of a tie.
-        let own = if layout.two_node && wanted.two_node && !self.members.is_empty() {
+        let is_in_pair = layout.two_node && wanted.two_node && !self.members.is_empty();
+        let timeout_obstacle = hazards::timeout_obstacle(&conf.proposal.layout, config);
+        let own = if is_in_pair || timeout_obstacle.is_some() {
             &wanted
         } else {
             &conf.proposal.layout
@@ -200,6 +203,8 @@ impl<'a> Reload<'a> {
         } else if let Some(key) = reading.key.clone() {
             ask(self.options, &Request::RotateKey { key: NewKey(key) })
                 .context("cannot make corosync's authkey the cluster key")?;
+        } else if let Some(obstacle) = timeout_obstacle {
+            return Err(anyhow!(obstacle).context(in_file()));
         } else if conf.proposal.layout != layout {
             ensure!(
                 self.status.protocol >= COROSYNC_DEFAULTS,

@@ -32,6 +32,7 @@ use cmand_config::corosync::local_stamp;
 use witness_core::EnrolmentId;
 use witness_core::escrow;
 
+use super::hazards;
 use super::local::Conf;
 use super::local::Local;
 use super::local::read_authkey;
@@ -184,6 +185,10 @@ impl Start {
                 "other nodes still run as cluster {old_name}, so this one does too\n"
             ));
             wanted.name.clone_from(old_name);
+        }
+        if let Some(obstacle) = hazards::timeout_obstacle(&wanted, &self.stored) {
+            tell(&format!("keeping the old timeout: {obstacle}\n"));
+            wanted.detection_ms = self.stored.cluster.detection_ms;
         }
         let mut edit = with_layout(&self.text, &self.stored, &wanted)?;
         // As in corosync, lowered expected votes do not outlast the cluster.

@@ -39,9 +39,11 @@ const FAILS_WITHOUT_CMAND: &str = "RestartPreventExitStatus=0\n";
 const DIRECT_RESTARTS: u32 = 257;
 
 /// Replaces `Restart=` before that. A start job does not propagate, and yields to a stop job.
+/// As the units explain, nothing restarts beside sbd.
 const STARTS_AGAIN: &str = r#"Restart=no
 ExecStopPost=-+/bin/sh -c 'case $$SERVICE_RESULT.$$EXIT_STATUS in success.* | *.[02]) ;; \
-    *) sleep 1; systemctl start --no-block --job-mode=fail %n ;; esac'
+    *) sleep 1; systemctl -q is-active sbd || \
+    systemctl start --no-block --job-mode=fail %n ;; esac'
 "#;
 
 /// Whether `corosync.service` runs groupd on this node.

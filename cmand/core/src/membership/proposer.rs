@@ -277,6 +277,11 @@ fn settle_ms(state: &State, peers: Peers, next: &[Member]) -> u64 {
             || !state.announced.has_stable_quorum(peers.env())
             || peers.has_just_resumed() && peers.is_reachable(old.node)
     };
+    // A node that runs in a new incarnation never returns in its old one.
+    let has_ended = |old: Member| {
+        let reachable = peers.get(old.node);
+        state.is_gone(peers, &old) || reachable.is_some_and(|(new, _)| new != old.incarnation)
+    };
     // Nodes that fail together time out one by one, so a late member may be the next.
     let is_late = |member: &Member| {
         let silent_ms = peers.silent_ms(member.node).unwrap_or(u64::MAX);
@@ -284,7 +289,7 @@ fn settle_ms(state: &State, peers: Peers, next: &[Member]) -> u64 {
     };
     if dropped().next().is_none() && next.len() > state.members().count() {
         config.settle_ms()
-    } else if dropped().any(|old| !state.is_gone(peers, &old) && may_return(old)) {
+    } else if dropped().any(|old| !has_ended(old) && may_return(old)) {
         config.detection_ms
     } else if next.iter().any(is_late) {
         config.late_ms()

@@ -52,6 +52,16 @@ fn an_outage_that_ends_just_before_the_timeout_evicts_nobody() {
 }
 
 #[test]
+fn a_rebooted_peer_restores_quorum_without_a_wait_for_its_old_incarnation() {
+    let mut cluster = ties::whole(&[1, 1], Ties::Nobody);
+    cluster.crash(NodeId(2));
+    cluster.run(5 * DETECTION_MS);
+    cluster.reset(2);
+    cluster.start(NodeId(2));
+    assert!(cluster.run_until(DETECTION_MS, Cluster::is_whole).is_some());
+}
+
+#[test]
 fn a_failed_test_write_evicts_nobody() {
     let mut cluster = whole(&[1, 1]);
     cluster.nodes.get_mut(&NodeId(2)).unwrap().write_error = Some("read-only".into());

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cman_tool health`, with the output and exit status of a monitoring plug-in.
 
-mod timing;
+mod notes;
 
 use std::io::Write;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8
         |out, report| {
             render(out, report)?;
             if is_answering {
-                timing::advise(options, out)?;
+                notes::print(options, out)?;
             }
             Ok(())
         },

@@ -5,9 +5,11 @@
 //! Unknown keys are ignored, as corosync ignores them.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use cmand_config::Config;
+use cmand_config::DETECTION_MS_MAX;
 use cmand_config::Layout;
 use cmand_config::Node;
 
@@ -27,6 +29,11 @@ use crate::toml;
 /// Settings that a witness supersedes.
 const TIE_RULES: [&str; 3] = ["two_node", "auto_tie_breaker", "auto_tie_breaker_node"];
 
+/// The keys of `totem` and its interfaces that take effect, or ask for what cmand always does.
+const USED_KEYS: &str = "cluster_name cluster_uuid config_version consensus crypto_cipher \
+    crypto_hash crypto_model ip_version keyfile knet_link_priority linknumber mcastport ringnumber \
+    secauth token token_coefficient transport version";
+
 /// The meaning of a `corosync.conf`.
 #[derive(Debug, Clone)]
 pub struct Proposal {
@@ -38,6 +45,8 @@ pub struct Proposal {
     pub has_device: bool,
     /// The settings that have no effect, although access, quorum or fencing may depend on them.
     pub ineffective: Vec<&'static str>,
+    /// The other keys of `totem` and `system` that have no effect, such as tuning and misspellings.
+    unused_keys: BTreeSet<String>,
     /// What else corosync would do differently with this file.
     pub caveats: Vec<&'static str>,
     /// The line of each node.
@@ -102,6 +111,7 @@ impl Proposal {
             layout: Layout::of(&config),
             has_device,
             ineffective: ineffective(&root),
+            unused_keys: unused_keys(&root),
             caveats: caveats(&root),
             key_file: setting(&root, "totem", "keyfile").map(|item| item.peek().into()),
             node_lines: draft
@@ -111,6 +121,24 @@ impl Proposal {
                 .collect(),
             root,
         })
+    }
+
+    /// The deviations from this file that endanger nothing, as sentences without a full stop.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !self.unused_keys.is_empty() {
+            let keys = Vec::from_iter(self.unused_keys.iter().cloned()).join(", ");
+            notes.push(format!(
+                "These keys of corosync.conf have no effect: {keys}"
+            ));
+        }
+        if self.layout.detection_ms == DETECTION_MS_MAX {
+            notes.push(format!(
+                "The timeout is {DETECTION_MS_MAX} ms, even if corosync.conf asks for more"
+            ));
+        }
+        notes
     }
 
     /// The first difference from a layout, as `line N: CHANGE`.
@@ -181,6 +209,24 @@ fn ineffective(root: &Item) -> Vec<&'static str> {
         all.push("expected_votes_tracking has no effect");
     }
     all
+}
+
+fn unused_keys(root: &Item) -> BTreeSet<String> {
+    let interfaces = root
+        .named("totem")
+        .flat_map(|totem| totem.named("interface"));
+    let sections = root
+        .named("totem")
+        .chain(interfaces)
+        .chain(root.named("system"));
+    let is_used = |item: &Item| {
+        let is_passive = item.name == "link_mode" && item.peek() == "passive";
+        is_passive || USED_KEYS.split_whitespace().any(|key| key == item.name)
+    };
+    let unused = sections
+        .flat_map(Item::settings)
+        .filter(|item| !is_used(item));
+    unused.map(|item| item.name.clone()).collect()
 }
 
 fn caveats(root: &Item) -> Vec<&'static str> {

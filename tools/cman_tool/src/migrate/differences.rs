@@ -47,5 +47,6 @@ pub(super) fn list(file: &Proposal, config: &Config) -> Vec<String> {
     );
     let of_file = file.ineffective.iter().chain(&file.caveats);
     all.extend(of_file.map(|text| (*text).to_owned()));
+    all.extend(file.notes());
     all
 }

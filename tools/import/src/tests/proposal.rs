@@ -96,3 +96,21 @@ fn a_witness_supersedes_the_quorum_device_and_the_tie_rules() {
         assert_eq!(read(file, true).unwrap().layout, plain.layout);
     }
 }
+
+#[test]
+fn keys_without_effect_and_a_shortened_timeout_are_noted() {
+    let notes = |totem: &str| {
+        let conf = format!("{}totem {{\n{totem}\n}}\n", super::corosync_conf(3, ""));
+        crate::Proposal::parse(conf.as_bytes(), None)
+            .unwrap()
+            .notes()
+            .join("; ")
+    };
+    assert_eq!(notes("version: 2\nlink_mode: passive\ntoken: 5000"), "");
+    let tuned = notes("tokn: 5000\nlink_mode: active\ninterface {\nknet_transport: sctp\n}");
+    assert!(
+        tuned.ends_with("knet_transport, link_mode, tokn"),
+        "{tuned}"
+    );
+    assert!(notes("token: 30000").contains("60000 ms"));
+}

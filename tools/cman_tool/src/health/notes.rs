@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Tells the operator once that the cluster gives up on a node sooner than the stock stack would.
+//! The notes that follow the checks: settings of `corosync.conf` without effect, and timeouts that
+//! are shorter than those of the stock stack.
 //!
-//! This is advice and not a check: short times can be a deliberate choice, and must not change the
-//! exit status that monitoring sees.
+//! Both can be a deliberate choice, so they must not change the exit status that monitoring sees.
 
 use std::io::IsTerminal;
 use std::io::Write;
@@ -12,6 +12,7 @@ use cluster_rt::stand_in;
 use cmand_config::Config;
 use cmand_config::stock_timing;
 
+use crate::corosync::local::Local;
 use crate::expected;
 use crate::options::Options;
 use crate::push;
@@ -19,21 +20,37 @@ use crate::push;
 /// Exists once a person has seen the advice on this node.
 const SEEN: &str = "/var/lib/cluster/timing-advice-seen";
 
-pub(super) fn advise(options: &Options, out: &mut impl Write) -> std::io::Result<()> {
-    if Path::new(SEEN).exists() || stand_in::directory().is_some() {
+pub(super) fn print(options: &Options, out: &mut impl Write) -> std::io::Result<()> {
+    if stand_in::directory().is_some() {
         return Ok(());
     }
     // Only root can read the configuration.
     let Ok(config) = expected::present(options).and_then(|text| push::parse(&text)) else {
         return Ok(());
     };
-    let changes = changes(&config);
-    if changes.is_empty() {
+    if config.groupd.follows_corosync_conf
+        && let Ok(conf) = Local::standard().load(Some(&config))
+    {
+        for note in conf.proposal.notes() {
+            writeln!(
+                out,
+                "Note: {}.",
+                cluster_cli::one_line(&note).replace('|', "\\x7c")
+            )?;
+        }
+    }
+    advise_on_timing(&config, out)
+}
+
+/// Prints the advice until a person has seen it once.
+fn advise_on_timing(config: &Config, out: &mut impl Write) -> std::io::Result<()> {
+    let changes = changes(config);
+    if changes.is_empty() || Path::new(SEEN).exists() {
         return Ok(());
     }
     writeln!(
         out,
-        "Note: this cluster evicts a node sooner than corosync would. To survive the same outages, \
+        "Note: This cluster evicts a node sooner than corosync would. To survive the same outages, \
          run `cman_tool config edit`, and set {}. First read \"Timeouts\" in \
          /usr/share/doc/conclave/outages.md if you use SBD or a watchdog.",
         changes.join(", and ")

@@ -304,9 +304,10 @@ impl Plan<'_> {
             self.tests
                 .push(job.with_load(25).after(&programs).reading(&sources));
         }
-        let outages = match self.tier {
-            Tier::Full => "all-paused,switch-reboot,sbd-membership-crash --shape=witness,three",
-            _ => "all",
+        let outages = if self.tier == Tier::Full {
+            "all-paused,switch-reboot,sbd-membership-crash --shape=witness,three"
+        } else {
+            "all"
         };
         let command = format!("task program release differential -- --outage={outages}");
         let job = Job::new("differential:outages", command);

@@ -11,7 +11,11 @@ SBD_SYNC_RESOURCE_STARTUP=yes
 END
 cd /etc/systemd/system
 mkdir -p sbd.service.d corosync.service.d
-printf '[Service]\nKillSignal=SIGKILL\nExecStopPost=/bin/touch /power/%%H\n' >sbd.service.d/watchdog.conf
+cat >sbd.service.d/watchdog.conf <<END
+[Service]
+KillSignal=SIGKILL
+ExecStopPost=/bin/touch /power/%H
+END
 # A boot removes the links of "systemctl enable".
 printf '[Unit]\nRequires=sbd.service\n' >corosync.service.d/sbd.conf
 systemctl daemon-reload

@@ -177,6 +177,7 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
             },
         )
     };
+    let consensus_ms = consensus_ms(&config);
     Ok(Cluster {
         is_permissive: config.is_permissive(),
         nodes: config.nodes.iter().map(node).collect(),
@@ -196,10 +197,20 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         last_man_standing: config.quorum.last_man_standing_s.is_some(),
         auto_tie_breaker: config.quorum.tie_breaker.is_some(),
         detection_ms: config.cluster.detection_ms,
+        consensus_ms,
         hold_ms: config.groupd.hold_ms,
         tie_is_quorate: config.groupd.tie_is_quorate,
         has_fenced: config.fence.enabled,
         socket_group: config.groupd.socket_group,
         key_file: config.cluster.key_file,
     })
+}
+
+/// Assumes corosync's default ratio between `token` and `consensus`.
+fn consensus_ms(config: &config::Config) -> u32 {
+    if !config.groupd.includes_consensus {
+        return 0;
+    }
+    let detection_ms = config.cluster.detection_ms;
+    detection_ms - config::stock_timing::token_share_ms(detection_ms)
 }

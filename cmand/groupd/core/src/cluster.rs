@@ -35,6 +35,8 @@ pub struct Cluster {
     pub auto_tie_breaker: bool,
     /// cmand's failure detection time.
     pub detection_ms: u32,
+    /// The part of that time which stands for corosync's `consensus`.
+    pub consensus_ms: u32,
     /// How long a loss of quorum is hidden from clients.
     pub hold_ms: u32,
     /// Report both nodes of a tie as quorate.

@@ -29,13 +29,14 @@ pub(crate) fn publish_cluster(
     );
     // Tools show several links only for this transport.
     put("totem.transport", Value::text("knet"));
+    // Their sum is the time after which clients learn of a partition.
     put(
         "runtime.config.totem.token",
-        Value::u32(cluster.detection_ms),
+        Value::u32(cluster.detection_ms - cluster.consensus_ms),
     );
     put(
         "runtime.config.totem.consensus",
-        Value::u32(cluster.hold_ms),
+        Value::u32(cluster.consensus_ms + cluster.hold_ms),
     );
     put("runtime.votequorum.this_node_id", Value::u32(local.0));
     put("runtime.votequorum.two_node", Value::flag(cluster.two_node));

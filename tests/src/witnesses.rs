@@ -96,11 +96,9 @@ impl Witnesses {
         node: u32,
         petition: Option<Petition>,
     ) {
-        // As `Config::witness_return_ms`, for nodes that may have a watchdog.
-        let return_ms = match env.plan.fencing.has_watchdog {
-            true => 1000,
-            false => env.file_of(node).detection_ms.max(1000),
-        };
+        let detection_ms = env.file_of(node).detection_ms as u32;
+        let needs_lease = env.plan.fencing.has_watchdog;
+        let return_ms = cmand_config::witness_return_ms(detection_ms, needs_lease).into();
         let open = petition.map(|it| {
             let mut client = Client::new(EnrolmentId(it.witness), KEY, self.nonces());
             let (number, tag, nodes) = (it.view.number, it.view.tag, it.nodes.clone());

@@ -61,6 +61,7 @@ pub use quorum::TieBreaker;
 pub use storage::Storage;
 pub use watchdog::Watchdog;
 pub use witness::Witness;
+pub use witness::witness_return_ms;
 
 /// Where the configuration is read from unless a daemon is told otherwise.
 pub const PATH: &str = "/etc/cluster/cluster.toml";

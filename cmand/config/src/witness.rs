@@ -16,6 +16,17 @@ use super::reader::within;
 /// The shortest wait after the witness returns. It fits into the margin of a watchdog lease.
 const RETURN_MS_MIN: u32 = 1000;
 
+/// How long a half waits for the other one when the witness returns from an outage. That is as long
+/// as after the return of a peer, unless the wait would use up a watchdog lease.
+#[must_use]
+pub fn witness_return_ms(detection_ms: u32, needs_lease: bool) -> u32 {
+    if needs_lease {
+        RETURN_MS_MIN
+    } else {
+        detection_ms.max(RETURN_MS_MIN)
+    }
+}
+
 /// The settings of section `[witness]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Witness {
@@ -55,19 +66,14 @@ impl Config {
         detection_ms.min(lease_ms.saturating_sub(2 * detection_ms + self.witness_delay_ms(false)))
     }
 
-    /// How long a half waits for the other one when the witness returns from an outage. That is as
-    /// long as after the return of a peer, unless the wait would use up a watchdog lease.
+    /// [`witness_return_ms`] for this cluster.
     #[must_use]
     pub fn witness_return_ms(&self) -> u32 {
         let needs_lease = self
             .watchdog
             .as_ref()
             .is_some_and(|watchdog| watchdog.disks.is_empty());
-        if needs_lease {
-            RETURN_MS_MIN
-        } else {
-            self.cluster.detection_ms.max(RETURN_MS_MIN)
-        }
+        witness_return_ms(self.cluster.detection_ms, needs_lease)
     }
 
     /// Whether the voters differ in their fence priorities.

@@ -22,6 +22,7 @@ use std::time::Duration;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::SndBuf;
 use tokio::net::UnixDatagram;
+use tokio::sync::Notify;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -34,6 +35,10 @@ const QUEUE_LEN_MAX: usize = 512;
 
 /// Bytes in flight in one socket: a few dozen full frames as the kernel counts them.
 const SOCKET_BUFFER: usize = 512 << 10;
+
+/// Protocol numbers in the IP header.
+const TCP: u8 = 6;
+const UDP: u8 = 17;
 
 /// An Ethernet address.
 pub type Mac = [u8; 6];
@@ -77,6 +82,8 @@ struct Port {
     mac: Mac,
     queue: mpsc::Sender<Frame>,
     delayed: BTreeMap<u32, mpsc::Sender<(Instant, Frame)>>,
+    /// Notified when the node sends a UDP datagram.
+    has_sent_udp: Arc<Notify>,
     tasks: Vec<AbortHandle>,
 }
 
@@ -123,12 +130,19 @@ impl Switch {
         ours.set_nonblocking(true)?;
         let socket = Arc::new(UnixDatagram::from_std(ours)?);
         let (queue, frames) = mpsc::channel(QUEUE_LEN_MAX);
-        let reader = tokio::spawn(read_frames(self.clone(), node, Arc::clone(&socket)));
+        let has_sent_udp = Arc::new(Notify::new());
+        let reader = tokio::spawn(read_frames(
+            self.clone(),
+            node,
+            Arc::clone(&socket),
+            Arc::clone(&has_sent_udp),
+        ));
         let writer = tokio::spawn(write_frames(socket, frames));
         let port = Port {
             mac,
             queue,
             delayed: BTreeMap::new(),
+            has_sent_udp,
             tasks: vec![reader.abort_handle(), writer.abort_handle()],
         };
         self.lock().ports.insert(node, port);
@@ -182,6 +196,16 @@ impl Switch {
         self.lock().counters
     }
 
+    /// Waits for the node's next UDP datagram. In a stable cluster that is a heartbeat.
+    pub async fn next_udp_from(&self, node: u32) -> io::Result<()> {
+        let has_sent_udp = match self.lock().ports.get(&node) {
+            Some(port) => Arc::clone(&port.has_sent_udp),
+            None => return Err(io::Error::other(format!("n{node} is not plugged in"))),
+        };
+        has_sent_udp.notified().await;
+        Ok(())
+    }
+
     fn set_cut(&self, a: u32, b: u32, is_cut: bool) {
         let mut state = self.lock();
         for pair in [(a, b), (b, a)] {
@@ -203,7 +227,7 @@ impl Switch {
                 Route::Later(due, queue) => queue.try_send((due, Arc::clone(&frame))).map_err(drop),
             };
             let mut state = self.lock();
-            state.counters.tcp_bytes += if is_tcp(&frame) {
+            state.counters.tcp_bytes += if carries(&frame, TCP) {
                 frame.len() as u64
             } else {
                 0
@@ -277,17 +301,25 @@ impl Port {
     }
 }
 
-fn is_tcp(frame: &[u8]) -> bool {
+fn carries(frame: &[u8], ip_protocol: u8) -> bool {
     const IPV4: [u8; 2] = [0x08, 0x00];
-    const TCP: u8 = 6;
-    frame.get(12..14) == Some(&IPV4) && frame.get(23) == Some(&TCP)
+    frame.get(12..14) == Some(&IPV4) && frame.get(23) == Some(&ip_protocol)
 }
 
-async fn read_frames(switch: Switch, node: u32, socket: Arc<UnixDatagram>) {
+async fn read_frames(
+    switch: Switch,
+    node: u32,
+    socket: Arc<UnixDatagram>,
+    has_sent_udp: Arc<Notify>,
+) {
     let mut buffer = vec![0; FRAME_LEN_MAX];
     // An error means that the machine has closed its end: it has been ended.
     while let Ok(len) = socket.recv(&mut buffer).await {
-        switch.forward(node, &buffer[..len]);
+        let frame = &buffer[..len];
+        switch.forward(node, frame);
+        if carries(frame, UDP) {
+            has_sent_udp.notify_waiters();
+        }
     }
 }
 

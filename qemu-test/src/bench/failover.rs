@@ -6,8 +6,6 @@
 //! is fenced, its locks are free, its journal is replayed. A shorter timeout always fails over
 //! sooner, so `tolerance` also measures which outages each stack survives.
 
-use std::hash::BuildHasher;
-use std::hash::RandomState;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,6 +17,7 @@ use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
 use crate::any_stack::AnyStack;
+use crate::cluster::Cluster;
 use crate::node::Running;
 use crate::node::program_of;
 use crate::power::Action;
@@ -43,7 +42,7 @@ pub(super) const FIGURES: &[Figure] = &[
 
 /// With this timeout, cmand survives about the same outages as corosync with its defaults. The
 /// figure [`SURVIVED`] shows how well that holds.
-const EQUAL_TOLERANCE: &str = "detection_ms = 5900";
+const EQUAL_TOLERANCE: &str = "detection_ms = 5800";
 
 /// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench cuts the power
 /// sooner than that, but stands for a cluster that has been running for a while.
@@ -53,8 +52,9 @@ pub(super) const NO_JOIN_DELAY: &str = "post_join_delay=0";
 pub(super) const VICTIM: u32 = 3;
 const SURVIVOR: u32 = 1;
 
-/// Several heartbeat intervals of either stack.
-const PHASE_SPREAD_MS: u64 = 3000;
+/// A fault begins this long after a heartbeat. That is the average case: half of cmand's heartbeat
+/// interval, and about half of the time for which an idle corosync holds the token.
+const AFTER_HEARTBEAT: Duration = Duration::from_millis(360);
 
 /// A line for the kernel's log.
 const MARK: &str = "the power goes";
@@ -64,7 +64,7 @@ pub(super) const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do echo wrote $i; done";
 
-/// Starts the stack, and a writer on every node. Returns at a random point between two heartbeats.
+/// Starts the stack, and a writer on every node.
 pub(super) async fn start(sample: &StackSample<'_>) -> Result<AnyStack> {
     let stack = sample
         .mount(EQUAL_TOLERANCE, Some(["", NO_JOIN_DELAY]))
@@ -74,9 +74,17 @@ pub(super) async fn start(sample: &StackSample<'_>) -> Result<AnyStack> {
         let is_under_way = |line: &str| line == "wrote 20";
         load.wait_for_line(STEP_LIMIT, is_under_way).await?;
     }
-    let random_ms = RandomState::new().hash_one(()) % PHASE_SPREAD_MS;
-    tokio::time::sleep(Duration::from_millis(random_ms)).await;
     Ok(stack)
+}
+
+/// Returns midway between two heartbeats of the victim. Power cuts and outages both begin there, so
+/// that the difference of their figures does not depend on chance.
+pub(super) async fn await_mid_interval(cluster: &Cluster) -> Result<()> {
+    tokio::time::timeout(STEP_LIMIT, cluster.switch().next_udp_from(VICTIM))
+        .await
+        .context("the victim sends no heartbeats")??;
+    tokio::time::sleep(AFTER_HEARTBEAT).await;
+    Ok(())
 }
 
 /// Cuts the power of the victim and measures until a survivor has written to its file.
@@ -106,6 +114,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
     }
     let marks: Vec<usize> = kernels.iter().map(Running::position).collect();
 
+    await_mid_interval(&cluster).await?;
     let cut = Instant::now();
     cluster.node(VICTIM).power_off().await?;
     let elapsed = || cut.elapsed().as_secs_f64();

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The longest network outage of one node that the cluster of `failover` survives.
 //!
-//! A bisection finds it. Each trial has a new cluster, because both stacks remember an outage. Near
-//! the limit the result of a trial depends on when the last heartbeat was sent, so a sample is the
-//! length that is survived about every other time.
+//! A bisection finds it. Each trial has a new cluster, because both stacks remember an outage.
 
 use std::time::Duration;
 
@@ -34,7 +32,7 @@ pub(super) async fn search(
 ) -> Result<Duration> {
     let mut survived = SHORTEST;
     let mut fatal = LONGEST;
-    for _ in 0..size.pick(5, 1) {
+    for _ in 0..size.pick(6, 1) {
         let length = (survived + fatal) / 2;
         if trial(length).await? {
             survived = length;
@@ -59,6 +57,7 @@ pub(super) fn record(sheet: &mut Sheet, side: Module, limit: Duration) -> Result
 pub(super) async fn survives(sample: &StackSample<'_>, length: Duration) -> Result<bool> {
     let _stack = failover::start(sample).await?;
     let cluster = &sample.cluster;
+    failover::await_mid_interval(cluster).await?;
     let began = Instant::now();
     for peer in 1..VICTIM {
         cluster.switch().cut(peer, VICTIM);

@@ -121,7 +121,9 @@ impl Rack {
     }
 
     pub(crate) fn power_on(&mut self, id: u8) {
-        let (name, home, root) = (&self.name, self.home.path().display(), self.root.display());
+        let name = &self.name;
+        let home = self.home.path().display();
+        let root = self.root.display();
         let script = format!(
             "ip link set {name}{id} master {name}; mkdir $GROUP/$$; echo $$ >$GROUP/$$/cgroup.procs
              exec ip netns exec {name}{id} unshare -muipCf sh {home}/boot.sh n{id} {home} {root}"

@@ -90,7 +90,8 @@ pub(super) fn conf(layout: &Layout, timeout: Timeout, base: Option<&str>) -> Str
     let has_interfaces = base
         .lines()
         .any(|it| it.trim_start().starts_with("interface"));
-    let (mut path, mut totem) = (Vec::new(), Some(totem(layout, timeout, has_interfaces)));
+    let mut path = Vec::new();
+    let mut totem = Some(totem(layout, timeout, has_interfaces));
     for line in base.lines() {
         let words = Some(line.trim())
             .filter(|it| !it.starts_with('#'))

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Nodes with real daemons on loopback. Every program of a node sees that node's own `/etc`, `/run`,
-//! `/var/lib` and `/usr/local`.
+//! Nodes with real daemons on loopback. Every program of a node sees that node's own `/etc`,
+//! `/run`, `/var/lib` and `/usr/local`.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -119,6 +119,9 @@ impl Node {
 
     /// Leaves only the lines of the record that release 0.3.0 wrote.
     pub(crate) fn downgrade_record(&self) {
+        // A running `cman_tool corosync sync` would write the previous record back.
+        let directory = fs::File::open(self.home.file("etc/corosync")).unwrap();
+        directory.lock().unwrap();
         let mut record = String::new();
         for line in self.home.read(RECORD).lines() {
             if matches!(line.split_once(' '), Some(("conf" | "layout" | "key", _))) {

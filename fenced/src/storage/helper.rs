@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use storage_core::Input;
+use storage_core::Key;
 use storage_core::Scheme;
 use storage_core::disk::Answer;
 use storage_core::disk::Command;
@@ -100,7 +101,7 @@ impl Helper {
             Job::Command(path, Command::Reserve(..)) => {
                 tracing::info!(path = path.name, "reserving")
             }
-            Job::Command(path, Command::Preempt(_, key, _)) => {
+            Job::Command(path, Command::Preempt(_, key, _)) if *key != Key::UNUSED => {
                 tracing::info!(path = path.name, %key, "preempting")
             }
             Job::Survey(_) | Job::Command(..) | Job::Multipath(..) => {}

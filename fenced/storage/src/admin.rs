@@ -15,8 +15,10 @@ use storage_core::disk::LunId;
 use storage_core::disk::Path;
 use storage_core::disk::Reservations;
 use storage_core::disk::Scope;
+use storage_core::disk::Type;
 
 use crate::device::Device;
+use crate::lvm;
 use crate::survey::Surveyor;
 
 /// A LUN that has answered.
@@ -62,6 +64,15 @@ impl Lun {
         Err(format!("{file}: {error}"))
     }
 
+    /// Whether the target rejects PREEMPT AND ABORT. Neither key of this command is registered, so it
+    /// changes nothing. A target that checks the sender first passes, and fenced tests it again.
+    fn lacks_abort(&self) -> bool {
+        let kind = self.state.reserved.unwrap_or(Type::REGISTRANTS_ONLY);
+        let command = Command::Preempt(Key::UNUSED, Key::UNUSED, kind);
+        let outcome = Device::open(&self.path).and_then(|device| device.execute(command));
+        outcome == Err(Error::Unsupported)
+    }
+
     /// Removes all keys and the reservation. Only a registered host may, so this registers `key`.
     ///
     /// # Errors
@@ -78,7 +89,7 @@ impl Lun {
     }
 }
 
-/// Checks, by reading only, that the cluster could use its listed LUNs.
+/// Checks, without changing anything, that the cluster could use its listed LUNs.
 ///
 /// # Errors
 /// The first problem.
@@ -90,8 +101,44 @@ pub fn check(scheme: &Scheme) -> Result<(), String> {
                 "{file} has the key {key}, which is not from this cluster"
             ));
         }
+        if lun.lacks_abort() {
+            return Err(format!(
+                "the target of {file} rejects PREEMPT AND ABORT, so it cannot fence; use another \
+                 target, or fence by power"
+            ));
+        }
     }
     Ok(())
+}
+
+/// A physical volume of a shared volume group.
+#[derive(Debug)]
+pub struct PhysicalVolume {
+    /// The name of its group.
+    pub group: String,
+    /// Its device file.
+    pub file: String,
+    /// The LUNs below it.
+    pub luns: BTreeSet<LunId>,
+}
+
+/// Runs `pvs`, which opens every disk. Without LVM, the result is empty.
+#[must_use]
+pub fn shared_physical_volumes() -> Vec<PhysicalVolume> {
+    let resolve = |volume: lvm::Volume| {
+        let scope = Scope {
+            listed: Some([volume.file.clone()].into()),
+            ..Scope::default()
+        };
+        let disks = Surveyor::new(None).survey(&scope).disks.into_iter();
+        let listed = disks.filter(|(_, disk)| disk.listed.is_some());
+        PhysicalVolume {
+            group: volume.group,
+            file: volume.file,
+            luns: listed.map(|(id, _)| id).collect(),
+        }
+    };
+    lvm::shared_volumes(&[]).into_iter().map(resolve).collect()
 }
 
 /// The names by which the targets of the listed LUNs know this node. This sends no command.

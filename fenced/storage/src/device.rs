@@ -13,8 +13,9 @@ use storage_core::disk::Path;
 use storage_core::disk::Protocol;
 
 use crate::nvme::Namespace;
-use crate::scsi;
+use crate::scsi::Unit;
 use crate::sysfs::Sysfs;
+use crate::timeout::Timeout;
 
 /// The largest logical block of Linux.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -38,32 +39,44 @@ impl<'a> Device<'a> {
         Ok(Self { path, file })
     }
 
+    fn attribute(&self, name: &str) -> String {
+        Sysfs::local().attribute(&self.path.name, name)
+    }
+
+    /// Executes a command. A registration must follow its decision within `DISPATCH_MS`.
     pub(crate) fn execute(&self, command: Command) -> Outcome {
-        let (file, attribute) = (&self.file, |it| {
-            Sysfs::local().attribute(&self.path.name, it)
-        });
+        let file = &self.file;
+        let timeout = if matches!(command, Command::Register(_)) {
+            Timeout::of_registration()
+        } else {
+            Timeout::of_disk(&self.attribute("queue/io_timeout"))
+        };
         match self.path.protocol {
-            Protocol::Scsi => scsi::execute(
-                file,
-                attribute("queue/logical_block_size").parse().unwrap_or(512),
-                &attribute("device/vendor"),
-                command,
-            ),
-            Protocol::Nvme | Protocol::Other if command == Command::ReadBlock => {
-                read_block(file).map(|()| Answer::Done)
+            _ if command == Command::ReadBlock => self.read_block(),
+            Protocol::Scsi => {
+                let vendor = self.attribute("device/vendor");
+                Unit {
+                    file,
+                    vendor,
+                    timeout,
+                }
+                .execute(command)
             }
-            Protocol::Nvme => Namespace {
-                file,
-                id: attribute("nsid").parse().unwrap_or(0),
+            Protocol::Nvme => {
+                let id = self.attribute("nsid").parse().unwrap_or(0);
+                Namespace { file, id, timeout }.execute(command)
             }
-            .execute(command),
             Protocol::Other => Err(Error::Unsupported),
         }
     }
-}
 
-fn read_block(file: &File) -> Result<(), Error> {
-    let mut buffer = vec![0; 2 * BLOCK_BYTES];
-    let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
-    Ok(file.read_exact_at(&mut buffer[start..][..BLOCK_BYTES], 0)?)
+    /// An ordinary read has the disk's own timeout, and the kernel keeps it from standby ports.
+    fn read_block(&self) -> Outcome {
+        let length = self.attribute("queue/logical_block_size").parse();
+        let length = length.unwrap_or(BLOCK_BYTES).min(BLOCK_BYTES);
+        let mut buffer = vec![0; 2 * BLOCK_BYTES];
+        let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
+        self.file.read_exact_at(&mut buffer[start..][..length], 0)?;
+        Ok(Answer::Done)
+    }
 }

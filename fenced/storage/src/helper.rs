@@ -28,6 +28,7 @@ use nix::sys::socket::SockType;
 use nix::time::ClockId;
 use serde::Deserialize;
 use serde::Serialize;
+use storage_core::DISPATCH_MS;
 use storage_core::disk::Answer;
 use storage_core::disk::Command;
 use storage_core::disk::Error;
@@ -39,7 +40,7 @@ use crate::multipath;
 use crate::survey::Surveyor;
 
 /// A change that has not reached the kernel by then is dropped, because its reason may be gone.
-const CHANGE_LIFETIME: Duration = Duration::from_secs(2);
+const CHANGE_LIFETIME: Duration = Duration::from_millis(DISPATCH_MS);
 
 /// The shortest interval between two notifications of uevents.
 const UEVENT_PAUSE: Duration = Duration::from_millis(250);

@@ -7,8 +7,6 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
-use storage_core::COMMAND_MS;
-
 const SG_DXFER_TO_DEV: i32 = -2;
 const SG_DXFER_FROM_DEV: i32 = -3;
 
@@ -79,6 +77,7 @@ pub(crate) fn scsi(
     cdb: &[u8; 10],
     data: &mut [u8],
     is_out: bool,
+    timeout_ms: u32,
 ) -> io::Result<Completion> {
     let mut sense = [0; 32];
     let mut header = SgHeader {
@@ -94,7 +93,7 @@ pub(crate) fn scsi(
         dxferp: data.as_mut_ptr().expose_provenance(),
         cmdp: cdb.as_ptr().expose_provenance(),
         sbp: sense.as_mut_ptr().expose_provenance(),
-        timeout: COMMAND_MS,
+        timeout: timeout_ms,
         ..SgHeader::default()
     };
     // SAFETY: The header has the kernel's layout. Its three buffers have the stated lengths and
@@ -119,6 +118,7 @@ pub(crate) fn nvme(
     opcode: u8,
     cdw10_11: [u32; 2],
     data: &mut [u8],
+    timeout_ms: u32,
 ) -> io::Result<i32> {
     let mut command = NvmeCommand {
         opcode,
@@ -126,7 +126,7 @@ pub(crate) fn nvme(
         addr: data.as_mut_ptr().expose_provenance() as u64,
         data_len: data.len().try_into().map_err(io::Error::other)?,
         cdw10_11,
-        timeout_ms: COMMAND_MS,
+        timeout_ms,
         ..NvmeCommand::default()
     };
     let request = nix::request_code_readwrite!(b'N', 0x43, size_of::<NvmeCommand>());

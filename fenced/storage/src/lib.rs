@@ -19,6 +19,7 @@ pub mod nvme;
 pub mod scsi;
 mod survey;
 mod sysfs;
+mod timeout;
 mod users;
 
 /// Whether the kernel has a lockspace. This reads only a directory of sysfs, and cannot hang.

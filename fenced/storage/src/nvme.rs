@@ -12,6 +12,7 @@ use storage_core::disk::Reservations;
 use storage_core::disk::Type;
 
 use crate::ioctl;
+use crate::timeout::Timeout;
 
 const REGISTER: u8 = 0x0d;
 const REPORT: u8 = 0x0e;
@@ -33,6 +34,7 @@ const TYPES: [u8; 7] = [0, 1, 3, 5, 6, 7, 8];
 pub(crate) struct Namespace<'a> {
     pub(crate) file: &'a File,
     pub(crate) id: u32,
+    pub(crate) timeout: Timeout,
 }
 
 impl Namespace<'_> {
@@ -88,7 +90,8 @@ impl Namespace<'_> {
     }
 
     fn send(&self, opcode: u8, words: [u32; 2], data: &mut [u8]) -> Result<(), Error> {
-        match ioctl::nvme(self.file, self.id, opcode, words, data)? & 0x7ff {
+        let timeout_ms = self.timeout.next_ms()?;
+        match ioctl::nvme(self.file, self.id, opcode, words, data, timeout_ms)? & 0x7ff {
             0 => Ok(()),
             0x83 => Err(Error::Conflict),
             // Invalid opcode, invalid field, or the other format of host identifiers.

@@ -10,7 +10,6 @@ use storage_core::disk::Protocol;
 use storage_core::disk::Scope;
 use storage_core::disk::Survey;
 
-use crate::lvm;
 use crate::lvm::Groups;
 use crate::multipath;
 use crate::multipath::Maps;
@@ -27,7 +26,7 @@ type Memory = BTreeMap<(String, String), Luns>;
 pub(crate) struct Surveyor {
     sysfs: Sysfs,
     read_maps: fn() -> Maps,
-    /// Called when another survey would find more. Without it, `pvs` is not run.
+    /// Called when a lookup of a volume group has ended. Without it, none begins.
     notify: Option<fn()>,
     groups: Groups,
     memory: Memory,
@@ -46,13 +45,9 @@ impl Surveyor {
 
     pub(crate) fn survey(&mut self, scope: &Scope) -> Survey {
         let (sysfs, earlier) = (&self.sysfs, std::mem::take(&mut self.memory));
-        let mut lockspaces = &sysfs.lockspaces() | &scope.starting;
-        if scope.has_all_groups {
-            lockspaces.insert(format!("lvm_{}", lvm::ALL));
-        }
-        if let Some(notify) = self.notify.filter(|_| scope.listed.is_some()) {
-            self.groups
-                .update(sysfs, &lockspaces, scope.peer_changes, notify);
+        let lockspaces = &sysfs.lockspaces() | &scope.starting;
+        if let Some(notify) = self.notify {
+            self.groups.update(sysfs, &scope.groups, notify);
         }
         let mut users = users::find(sysfs, &lockspaces);
         users.extend(self.groups.users(sysfs));
@@ -78,16 +73,6 @@ impl Surveyor {
                 disk.is_idle_mirror |= sysfs.is_idle_array(&user.device);
             }
         }
-        // A LUN without paths keeps the lockspace waiting, and shows in health.
-        for user in self.groups.unknown() {
-            let disk = walk
-                .disks
-                .entry(printable(&format!("unknown.{}", user.label)))
-                .or_default();
-            disk.users.insert(user.lockspace, user.label);
-            disk.is_active = user.is_active;
-        }
-
         Survey {
             disks: walk.disks,
             errors,
@@ -116,6 +101,7 @@ impl Walk<'_> {
                 if path.protocol == Protocol::Nvme {
                     disk.controllers.extend(self.sysfs.controllers(&device));
                 }
+                disk.keeps_old_keys |= is_lio(&id, &self.sysfs.attribute(&device, "device/vendor"));
                 disk.paths.insert(path);
                 disk.initiators.extend(self.sysfs.initiators(&device));
                 self.whole.insert(device, id);
@@ -247,6 +233,12 @@ impl Walk<'_> {
             .map(drop)
             .ok_or(format!("{file} has no disk below it"))
     }
+}
+
+/// Whether the target is Linux's own, also inside a NAS. LIO lets a site change the vendor's name,
+/// but its default WWIDs keep its IEEE company id.
+fn is_lio(wwid: &str, vendor: &str) -> bool {
+    wwid.starts_with("naa.6001405") || ["LIO-ORG", "QNAP", "SYNOLOGY"].contains(&vendor)
 }
 
 #[cfg(test)]

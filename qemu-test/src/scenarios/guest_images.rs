@@ -323,22 +323,16 @@ impl San<'_> {
         self.take_over(victim, written).await
     }
 
-    /// A group has no active volume yet, so fenced has to ask LVM for its LUN.
+    /// A group's LUN enters the set with the first active volume.
     async fn share_volume_group(&self) -> Result<()> {
         let script = "modprobe dm-mod; mkdir -p /run/lvm
             echo 'global { use_lvmlockd = 1 }' >/etc/lvm/lvmlocal.conf
             lvmlockd; until lvmlockctl -i; do sleep 0.2; done
             vgcreate -y --shared --locktype dlm guests $(realpath /dev/lun2)
-            fence_tool storage status | tee /dev/stderr | grep -A1 'lvm guests' | grep 'key 0x'";
-        self.sh(1, script).await?;
-        // The devices file selects a clone, although the metadata names the original.
-        let script = "vgchange --lockstop guests; mkdir -p /etc/lvm/devices
-            dd if=/dev/lun2 of=/dev/lun1 bs=1M count=1 iflag=direct oflag=direct
-            echo 'devices { use_devicesfile = 1 }' >>/etc/lvm/lvmlocal.conf
-            lvm lvmdevices --adddev $(realpath /dev/lun1)
-            while fence_tool storage status | grep 'lvm guests'; do sleep 1; done
-            vgchange --lockstart guests
-            fence_tool storage status | tee /dev/stderr | sed -n 1p | grep 'lvm guests'";
+            [ $(fence_tool storage status | grep -c users) = 1 ]
+            lvcreate --noudevsync --zero n --size 8M --name first guests
+            until fence_tool storage status | grep -A1 'lvm guests' | grep 'key 0x'; do sleep 1; done
+            vgchange --noudevsync --activate n guests; vgchange --lockstop guests";
         self.sh(1, script).await.map(drop)
     }
 

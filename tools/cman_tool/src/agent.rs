@@ -8,6 +8,7 @@ mod fencing;
 pub(crate) mod files;
 mod links;
 mod units;
+mod volumes;
 
 use std::io::BufRead;
 use std::io::Write;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Sends this node's report, one at a time. Its delivery also serves as a barrier.
+//! Sends this node's report, one at a time. Its delivery also serves as a barrier: the node has by
+//! then received every accusation that precedes the report in the total order.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +21,19 @@ pub(crate) const DELIVERY_MS: u64 = 3_000;
 
 pub(crate) type Claims = BTreeMap<LunId, Claim>;
 
+/// A report that has not been delivered yet.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    number: u64,
+    sent_at: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Announcer {
-    /// The number of the undelivered report, and when it was sent.
-    pending: Option<(u64, Instant)>,
+    pending: Option<Pending>,
     /// The claims of the last report; `None` if a daemon has joined since, and may have missed it.
     sent: Option<Claims>,
+    /// A report is due even if no claim changes.
     is_due: bool,
 }
 
@@ -41,8 +49,10 @@ impl Announcer {
 
     /// Returns whether the delivery permits the commands that were planned before the report.
     pub(crate) fn handle_delivery(&mut self, now: Instant, number: u64) -> bool {
-        let pending = self.pending.take_if(|it| it.0 == number);
-        self.sent.is_some() && pending.is_some_and(|it| now.since(it.1) < DELIVERY_MS)
+        let Some(pending) = self.pending.take_if(|pending| pending.number == number) else {
+            return false;
+        };
+        self.sent.is_some() && now.since(pending.sent_at) < DELIVERY_MS
     }
 
     /// Whether all daemons have these claims.
@@ -57,18 +67,21 @@ impl Announcer {
     pub(crate) fn send(
         &mut self,
         now: Instant,
-        (node, boot): (NodeId, BootId),
+        node: NodeId,
+        boot: BootId,
         report: Report,
         out: &mut Outbox,
     ) {
         let number = out.tick();
-        (self.pending, self.is_due) = (Some((number, now)), false);
-        self.sent = Some(
-            report
-                .iter()
-                .map(|(id, it)| (id.clone(), it.claim.clone()))
-                .collect(),
-        );
+        self.pending = Some(Pending {
+            number,
+            sent_at: now,
+        });
+        self.is_due = false;
+        let claims = report
+            .iter()
+            .map(|(id, entry)| (id.clone(), entry.claim.clone()));
+        self.sent = Some(claims.collect());
         for part in report::split(node, boot, Origin::Own(number), report) {
             out.push(Output::Send(part));
         }

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use cmand_view::BootId;
 use cmand_view::NodeId;
 
+use crate::keys::NODE_MASK;
+
 /// The fence domain at the current point of the total order.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
@@ -25,24 +27,33 @@ pub struct Cluster {
 impl Cluster {
     /// Whether a node is fabric-fenced, and is not a member in a later boot.
     pub(crate) fn is_fenced(&self, node: NodeId) -> bool {
-        let (member, fenced) = (self.members.get(&node), self.cut_off.get(&node));
-        fenced.is_some_and(|boot| member.is_none() || member == boot.as_ref())
+        let Some(fenced_boot) = self.cut_off.get(&node) else {
+            return false;
+        };
+        let member_boot = self.members.get(&node);
+        member_boot.is_none() || member_boot == fenced_boot.as_ref()
+    }
+
+    /// Whether a member has this id, or one that a derived key abbreviates to it.
+    pub(crate) fn has_member_with_key_of(&self, node: NodeId) -> bool {
+        let mut members = self.members.keys();
+        members.any(|member| *member == node || member.0 & NODE_MASK == node.0)
     }
 
     /// The members whose writes must not fail.
     pub(crate) fn survivors(&self) -> BTreeSet<NodeId> {
         let members = self.members.keys().copied();
         members
-            .filter(|it| !self.victims.contains_key(it) && !self.is_fenced(*it))
+            .filter(|node| !self.victims.contains_key(node) && !self.is_fenced(*node))
             .collect()
     }
 
     /// Whether this boot is that of a member, or may be that of a victim.
     pub(crate) fn is_current(&self, node: NodeId, boot: BootId) -> bool {
-        self.members.get(&node) == Some(&boot)
-            || self
-                .victims
-                .get(&node)
-                .is_some_and(|it| it.is_none_or(|it| it == boot))
+        let may_be_victim = self
+            .victims
+            .get(&node)
+            .is_some_and(|known| known.is_none_or(|known| known == boot));
+        self.members.get(&node) == Some(&boot) || may_be_victim
     }
 }

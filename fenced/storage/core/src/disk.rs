@@ -13,6 +13,9 @@ use crate::Key;
 /// A LUN's WWID. A disk without one is named after its user.
 pub type LunId = String;
 
+/// The name that stands for all shared volume groups, whether or not they have a lockspace.
+pub const ALL_GROUPS: &str = "*";
+
 /// The command set of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Protocol {
@@ -50,6 +53,8 @@ pub struct Disk {
     pub controllers: BTreeMap<String, bool>,
     /// The names by which the target knows this host.
     pub initiators: BTreeSet<String>,
+    /// Its target is LIO, which refuses all writes of an initiator once any of its keys is removed.
+    pub keeps_old_keys: bool,
     /// The lockspaces whose data it holds, each with a description.
     pub users: BTreeMap<String, String>,
     /// A file system, an array or an active logical volume is on it.
@@ -78,12 +83,10 @@ pub struct Scope {
     pub listed: Option<BTreeSet<String>>,
     /// Whether a listed partition or volume is an error, or stands for the LUNs below it.
     pub needs_whole: bool,
-    /// All shared volume groups count as used, as they do for `fence_scsi` without a list.
-    pub has_all_groups: bool,
     /// The lockspaces that are about to start.
     pub starting: BTreeSet<String>,
-    /// Counts the changes in the peers' use of LUNs, such as after a `vgreduce`.
-    pub peer_changes: u64,
+    /// The volume groups whose physical volumes count as used, even without an active volume.
+    pub groups: BTreeSet<String>,
 }
 
 /// A reservation type, in SCSI's numbering.

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use cmand_view::Instant;
 
 use crate::STALL_MS;
+use crate::context::Context;
 use crate::disk::LunId;
-use crate::lun::Context;
 use crate::lun::Lun;
 use crate::report::Entry;
 
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
+    /// Since when each LUN has stalled here while it works on a peer.
     since: BTreeMap<LunId, Instant>,
 }
 
@@ -31,20 +32,19 @@ impl Eviction {
         let timeout_ms = timeout_ms.filter(|_| cx.is_sound())?;
         for (id, lun) in luns {
             // A probe that has never succeeded may itself be at fault.
-            let has_stalled = lun.read_age_ms(cx.now).is_some_and(|it| it >= STALL_MS);
-            if lun.disk.is_active
-                && !lun.disk.is_idle_mirror
-                && has_stalled
-                && works_elsewhere(cx, id)
-            {
-                self.since
-                    .insert(id.clone(), earlier.get(id).copied().unwrap_or(cx.now));
+            let has_stalled = lun
+                .read_age_ms(cx.now)
+                .is_some_and(|age_ms| age_ms >= STALL_MS);
+            let blocks_writes = lun.disk.is_active && !lun.disk.is_idle_mirror;
+            if has_stalled && blocks_writes && works_elsewhere(cx, id) {
+                let since = earlier.get(id).copied().unwrap_or(cx.now);
+                self.since.insert(id.clone(), since);
             }
         }
-        let (id, _) = self
+        let mut overdue = self
             .since
-            .extract_if(.., |_, at| cx.now.since(*at) >= timeout_ms)
-            .next()?;
+            .extract_if(.., |_, since| cx.now.since(*since) >= timeout_ms);
+        let (id, _) = overdue.next()?;
         Some(format!(
             "its access to LUN {id} has stalled, and that of a peer works"
         ))
@@ -53,16 +53,11 @@ impl Eviction {
 
 /// Whether a peer reads this LUN and all that it uses. Such a peer does not evict itself.
 fn works_elsewhere(cx: &Context, id: &LunId) -> bool {
-    let survivors = cx.cluster.survivors();
-    cx.peers
-        .iter()
-        .filter(|it| it.0 != cx.node && survivors.contains(&it.0))
-        .any(|(_, peer)| {
-            cx.now.since(peer.heard_at) < STALL_MS
-                && peer.report.get(id).is_some_and(Entry::is_readable)
-                && peer
-                    .report
-                    .values()
-                    .all(|it| it.is_readable() || !it.claim.in_use)
-        })
+    let mut peers = cx.other_survivors().filter_map(|node| cx.peers.get(node));
+    peers.any(|peer| {
+        let is_recent = cx.now.since(peer.heard_at) < STALL_MS;
+        let reads_this = peer.report.get(id).is_some_and(Entry::is_readable);
+        let mut used = peer.report.values().filter(|entry| entry.claim.in_use);
+        is_recent && reads_this && used.all(Entry::is_readable)
+    })
 }

@@ -7,19 +7,22 @@ use cmand_view::Instant;
 use cmand_view::NodeId;
 
 use crate::COMMAND_MS;
+use crate::DISPATCH_MS;
 use crate::Scheme;
 use crate::announcer::DELIVERY_MS;
+use crate::context::Context;
 use crate::disk::LunId;
 use crate::io::Outbox;
-use crate::lun;
-use crate::lun::Context;
 use crate::lun::Lun;
-use crate::lun::Obstacle;
-use crate::lun::refuse;
-use crate::lun::wait;
+use crate::obstacle;
+use crate::obstacle::Obstacle;
+use crate::obstacle::refuse;
+use crate::obstacle::wait;
+use crate::report::Claim;
 
-/// The time for a registration to arrive whose announcement no running daemon has received.
-const UNHEARD_MS: u64 = DELIVERY_MS + COMMAND_MS as u64;
+/// The longest time from a node's report to the arrival of the registration that it permits: the
+/// delivery of the report, the way to the kernel, and the command itself.
+pub(crate) const REGISTRATION_MS: u64 = DELIVERY_MS + DISPATCH_MS + COMMAND_MS as u64;
 
 #[derive(Debug)]
 pub(crate) struct Exclusion {
@@ -39,30 +42,30 @@ impl Exclusion {
     }
 
     /// Checks that no registration of the victim can still reach a LUN that it uses.
+    ///
+    /// For example, n3 announces a registration, sends it, and is cut off. The survivors remove its
+    /// key, and read that it has none. If the registration arrived after that, n3 could write again.
     fn check_quiet(&self, cx: &Context) -> Result<(), Obstacle> {
-        let Some(report) = cx.peers.report(self.victim) else {
-            let is_over = cx
-                .peers
-                .joined_at()
-                .is_some_and(|at| cx.now.since(at) >= UNHEARD_MS);
-            return if is_over {
-                Ok(())
-            } else {
-                wait("fenced has only just joined the domain")
-            };
+        let has_arrived = |announced_at| cx.now.since(announced_at) >= REGISTRATION_MS;
+        let Some(victim) = cx.peers.get(self.victim) else {
+            // No running daemon has the victim's last report, so that is older than this one's join.
+            if cx.peers.joined_at().is_some_and(has_arrived) {
+                return Ok(());
+            }
+            return wait("fenced has only just joined the domain");
         };
-        match report
-            .iter()
-            .find(|(_, it)| it.claim.registering && it.claim.in_use)
-        {
-            Some((id, _)) => wait(format!(
-                "the node failed while it registered with LUN {id}, and that command may still \
-                 arrive; reset the node"
-            )),
-            None => Ok(()),
+        for (id, entry) in &victim.report {
+            if entry.claim.registering && entry.claim.in_use && !has_arrived(victim.heard_at) {
+                return wait(format!(
+                    "the node failed while it registered with LUN {id}, and that command may \
+                     still arrive"
+                ));
+            }
         }
+        Ok(())
     }
 
+    /// Begins the reads that count, once the victim is quiet.
     pub(crate) fn prepare(
         &mut self,
         cx: &Context,
@@ -71,7 +74,9 @@ impl Exclusion {
     ) {
         if !self.is_reading && self.check_quiet(cx).is_ok() {
             self.is_reading = true;
-            luns.values_mut().for_each(|lun| lun.invalidate(out));
+            for lun in luns.values_mut() {
+                lun.invalidate(out);
+            }
         }
     }
 
@@ -84,39 +89,53 @@ impl Exclusion {
         if !self.is_reading {
             self.check_quiet(cx)?;
         }
-        // Without a report, the victim may use whatever the others use.
-        let is_known = cx.peers.report(self.victim).is_some();
-        if let Some(text) = out_of_reach(cx, luns, |it| !is_known || it == self.victim).pop() {
+        debug_assert!(self.is_reading, "invariant 3");
+        let has_report = cx.peers.report(self.victim).is_some();
+        // Without a report, the victim may use whatever is in the set.
+        let may_be_victims = |node, claim: &Claim| {
+            if has_report {
+                node == self.victim
+            } else {
+                !claim.proposed
+            }
+        };
+        if let Some(text) = unreachable_luns(cx, luns, may_be_victims).pop() {
             return refuse(text);
         }
-        let required = luns.values().filter(|it| it.is_required(cx));
-        lun::all(required.map(|it| it.check_excludes(cx, scheme, self.victim)))
+        for (id, lun) in luns {
+            let entry = cx.peers.entry(self.victim, id);
+            if entry.is_some_and(|entry| entry.claim.in_use) {
+                lun.check_in_set(cx, scheme)?;
+            }
+        }
+        check_any_lun(cx, luns)?;
+        let required = luns.values().filter(|lun| lun.is_required(cx));
+        obstacle::all(required.map(|lun| lun.check_excludes(cx, scheme, self.victim)))
     }
 }
 
-/// Why this node could not fence the selected nodes, whatever state its own LUNs are in.
-pub(crate) fn out_of_reach(
+/// One message for each LUN that another node uses under a selected claim, and this node lacks.
+pub(crate) fn unreachable_luns(
     cx: &Context,
     luns: &BTreeMap<LunId, Lun>,
-    is_selected: impl Fn(NodeId) -> bool,
+    is_selected: impl Fn(NodeId, &Claim) -> bool,
 ) -> Vec<String> {
-    let mut missing = BTreeMap::new();
-    for (node, peer) in cx
-        .peers
-        .iter()
-        .filter(|it| it.0 != cx.node && is_selected(it.0))
-    {
-        let used = peer
-            .report
-            .iter()
-            .filter(|(id, it)| it.claim.in_use && !luns.contains_key(*id));
-        missing.extend(used.map(|(id, _)| (id, node)));
-    }
-    if missing.is_empty() && !luns.values().any(|it| it.is_required(cx)) {
-        return vec![
-            "no LUN is known; list one in the fence device's option \"devices\"".to_owned(),
-        ];
+    let mut users = BTreeMap::new();
+    for (node, peer) in cx.peers.iter().filter(|(node, _)| *node != cx.node) {
+        for (id, entry) in &peer.report {
+            if entry.claim.in_use && is_selected(node, &entry.claim) && !luns.contains_key(id) {
+                users.insert(id, node);
+            }
+        }
     }
     let text = |(id, node)| format!("this node has no path to LUN {id}, which node {node} uses");
-    missing.into_iter().map(text).collect()
+    users.into_iter().map(text).collect()
+}
+
+/// A fencing that covers no LUN would prove nothing.
+pub(crate) fn check_any_lun(cx: &Context, luns: &BTreeMap<LunId, Lun>) -> Result<(), Obstacle> {
+    if luns.values().any(|lun| lun.is_required(cx)) {
+        return Ok(());
+    }
+    refuse("no LUN is known; list one in the fence device's option \"devices\"")
 }

@@ -20,11 +20,21 @@ use serde::Serialize;
 
 use crate::disk::Reservations;
 
+/// Where a derived key has the hash of the cluster, and where the node id.
+const CLUSTER_SHIFT: u32 = 40;
+const NODE_SHIFT: u32 = 24;
+
+/// The bits of a node id that a derived key has.
+pub(crate) const NODE_MASK: u32 = 0xffff;
+
 /// A reservation key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key(pub u64);
 
 impl Key {
+    /// A key that no node has. Preempting it tests the target without changing anything.
+    pub const UNUSED: Self = Self(0x7e57_7e57_7e57_7e57);
+
     /// Parses a hexadecimal key. Registering 0 would remove a registration, so that is none.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
@@ -34,7 +44,7 @@ impl Key {
             .trim_start_matches("0X");
         u64::from_str_radix(digits, 16)
             .ok()
-            .filter(|it| *it != 0)
+            .filter(|key| *key != 0)
             .map(Self)
     }
 
@@ -86,45 +96,57 @@ impl Scheme {
     /// The key of one boot of a node.
     #[must_use]
     pub fn derive(&self, node: NodeId, boot: BootId) -> Key {
-        Key(self.prefix() << 40 | u64::from(node.0 & 0xffff) << 24 | hash(&boot.0))
+        let node = u64::from(node.0 & NODE_MASK);
+        Key(self.prefix() << CLUSTER_SHIFT | node << NODE_SHIFT | hash(&boot.0))
+    }
+
+    /// Whether a node of this cluster has derived the key.
+    pub(crate) fn is_derived(&self, key: Key) -> bool {
+        key.0 >> CLUSTER_SHIFT == self.prefix()
     }
 
     /// Two nodes whose derived keys could not be told apart.
     #[must_use]
     pub fn collision(&self) -> Option<(NodeId, NodeId)> {
         let mut seen = BTreeMap::new();
-        let mut derived = self.nodes.iter().filter(|it| !self.has_fixed_key(**it));
-        derived.find_map(|node| Some((seen.insert(node.0 & 0xffff, *node)?, *node)))
+        for &node in self.nodes.iter().filter(|node| !self.has_fixed_key(**node)) {
+            if let Some(other) = seen.insert(node.0 & NODE_MASK, node) {
+                return Some((other, node));
+            }
+        }
+        None
     }
 
     fn has_fixed_key(&self, node: NodeId) -> bool {
-        self.owners.values().any(|it| *it == node)
+        self.owners.values().any(|owner| *owner == node)
     }
 
     /// The node of a key, which may have been removed from the configuration since.
     #[must_use]
     pub fn owner(&self, key: Key) -> Option<NodeId> {
         if let Some(node) = self.owners.get(&key) {
-            Some(*node)
-        } else if key.0 >> 40 == self.prefix() {
-            let low = (key.0 >> 24) as u32 & 0xffff;
-            let matching = self.nodes.iter().copied().filter(|it| it.0 & 0xffff == low);
-            matching
-                .min_by_key(|it| self.has_fixed_key(*it))
-                .or(Some(NodeId(low)))
-        } else {
-            Some(NodeId(key.0 as u32)).filter(|it| Key::of_fence_scsi(*it) == key)
+            return Some(*node);
         }
+        if !self.is_derived(key) {
+            let node = NodeId(key.0 as u32);
+            return (Key::of_fence_scsi(node) == key).then_some(node);
+        }
+        let low_bits = (key.0 >> NODE_SHIFT) as u32 & NODE_MASK;
+        let nodes = self.nodes.iter().copied();
+        let matching = nodes.filter(|node| node.0 & NODE_MASK == low_bits);
+        // Of several, at most one derives its keys: see `collision`.
+        let configured = matching.min_by_key(|node| self.has_fixed_key(*node));
+        Some(configured.unwrap_or(NodeId(low_bits)))
     }
 
     /// Whether the LUN has a derived key, which no other cluster would use.
-    pub(crate) fn has_marked(&self, state: &Reservations) -> bool {
-        state.keys.iter().any(|key| key.0 >> 40 == self.prefix())
+    pub(crate) fn has_derived_key(&self, state: &Reservations) -> bool {
+        state.keys.iter().any(|key| self.is_derived(*key))
     }
 
     /// Whether the LUN has a derived or a configured key.
     pub(crate) fn has_joined(&self, state: &Reservations) -> bool {
-        self.has_marked(state) || state.keys.iter().any(|key| self.owners.contains_key(key))
+        self.has_derived_key(state) || state.keys.iter().any(|key| self.owners.contains_key(key))
     }
 
     /// A key of another cluster or host. All clusters share the defaults of `fence_scsi`, so those

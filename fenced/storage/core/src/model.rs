@@ -52,7 +52,7 @@ impl Target {
                 self.reserved = Some(kind)
             }
             Command::Preempt(key, victim, _) if own == Some(key) && keys.contains(&victim) => {
-                self.registrations.retain(|_, it| *it != victim);
+                self.registrations.retain(|_, key| *key != victim);
             }
             Command::Clear(key) if own == Some(key) => *self = Self::default(),
             Command::Verify(_)

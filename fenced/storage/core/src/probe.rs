@@ -17,11 +17,19 @@ use crate::io::Outbox;
 /// A stall must also last this many rounds, because a paused node reads nothing while time passes.
 const STALL_ROUNDS: u64 = STALL_MS / ROUND_MS;
 
+/// A read in flight.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    number: u64,
+    started_at: Instant,
+    /// The rounds that have begun since.
+    rounds: u64,
+}
+
 #[derive(Debug, Default)]
 struct PathProbe {
-    job: Option<(u64, Instant)>,
-    /// The rounds that have begun since the job started.
-    rounds: u64,
+    pending: Option<Pending>,
+    /// The last read that has ended was an error.
     has_failed: bool,
 }
 
@@ -29,8 +37,9 @@ struct PathProbe {
 pub(crate) struct Probe {
     paths: BTreeMap<Path, PathProbe>,
     began_at: Instant,
+    /// When the last successful read ended on a path that can carry this node's I/O.
     read_at: Option<Instant>,
-    /// The rounds that have begun since the last successful read.
+    /// The rounds that have begun since.
     silent_rounds: u64,
 }
 
@@ -46,32 +55,39 @@ impl Probe {
         probe
     }
 
+    /// Begins a round.
     pub(crate) fn start(&mut self, now: Instant, disk: &Disk, out: &mut Outbox) {
         self.silent_rounds += 1;
         self.paths.retain(|path, _| disk.paths.contains(path));
         for path in &disk.paths {
             let probe = self.paths.entry(path.clone()).or_default();
-            probe.rounds += u64::from(probe.job.is_some());
-            probe.job.get_or_insert_with(|| {
-                (
-                    out.start(Job::Command(path.clone(), Command::ReadBlock)),
-                    now,
-                )
+            if let Some(pending) = &mut probe.pending {
+                pending.rounds += 1;
+                continue;
+            }
+            probe.pending = Some(Pending {
+                number: out.start(Job::Command(path.clone(), Command::ReadBlock)),
+                started_at: now,
+                rounds: 0,
             });
         }
     }
 
+    /// Takes the results of its reads out of `done`.
     pub(crate) fn collect(&mut self, now: Instant, disk: &Disk, done: &mut BTreeMap<u64, Outcome>) {
         for (path, probe) in &mut self.paths {
-            if let Some(outcome) = probe.job.and_then(|it| done.remove(&it.0)) {
-                *probe = PathProbe {
-                    job: None,
-                    rounds: 0,
-                    has_failed: outcome.is_err(),
-                };
-                if outcome.is_ok() && !disk.is_suspended && !disk.unused.contains(&path.name) {
-                    (self.read_at, self.silent_rounds) = (Some(now), 0);
-                }
+            let Some(outcome) = probe
+                .pending
+                .and_then(|pending| done.remove(&pending.number))
+            else {
+                continue;
+            };
+            probe.pending = None;
+            probe.has_failed = outcome.is_err();
+            let carries_io = !disk.is_suspended && !disk.unused.contains(&path.name);
+            if outcome.is_ok() && carries_io {
+                self.read_at = Some(now);
+                self.silent_rounds = 0;
             }
         }
     }
@@ -80,9 +96,14 @@ impl Probe {
         Some(now.since(self.read_at?))
     }
 
+    /// Whether a read has succeeded, and the LUN has not stalled since.
+    pub(crate) fn has_read(&self, now: Instant) -> bool {
+        self.read_at.is_some() && self.stalled_ms(now).is_none()
+    }
+
     pub(crate) fn stalled_ms(&self, now: Instant) -> Option<u64> {
-        Some(now.since(self.read_at.unwrap_or(self.began_at)))
-            .filter(|it| *it >= STALL_MS && self.silent_rounds >= STALL_ROUNDS)
+        let silent_ms = now.since(self.read_at.unwrap_or(self.began_at));
+        is_stall(silent_ms, self.silent_rounds).then_some(silent_ms)
     }
 
     /// Whether each path works. A standby path fails reads, so a map's own verdict comes first.
@@ -91,13 +112,21 @@ impl Probe {
             return disk.controllers.clone();
         }
         let works = |(path, probe): (&Path, &PathProbe)| {
-            let hangs = probe.job.is_some_and(|it| now.since(it.1) >= STALL_MS)
-                && probe.rounds >= STALL_ROUNDS;
-            let fails = disk.unused.contains(&path.name) || disk.map.is_none() && probe.has_failed;
+            let hangs = probe
+                .pending
+                .is_some_and(|pending| is_stall(now.since(pending.started_at), pending.rounds));
+            let fails = match disk.map {
+                Some(_) => disk.unused.contains(&path.name),
+                None => probe.has_failed,
+            };
             (path.name.clone(), !hangs && !fails)
         };
         self.paths.iter().map(works).collect()
     }
+}
+
+fn is_stall(silent_ms: u64, rounds: u64) -> bool {
+    silent_ms >= STALL_MS && rounds >= STALL_ROUNDS
 }
 
 #[cfg(test)]

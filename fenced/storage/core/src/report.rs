@@ -41,8 +41,15 @@ pub enum Kind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Claim {
-    /// The node uses or lists the LUN, so all nodes are to register.
+    /// The node uses or lists the LUN, so all nodes are to read it.
     pub wanted: bool,
+    /// The LUN is not in the cluster's set, because a member has yet to read it. For release 0.4.0,
+    /// every LUN that it reports is in the set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub proposed: bool,
+    /// The node has read the LUN, and that has not stalled since. Release 0.4.0 does not send this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub readable: bool,
     /// The node may be writing to it.
     pub in_use: bool,
     /// A command that registers the node may be on its way.
@@ -82,6 +89,11 @@ impl Entry {
         self.read_age_ms.is_some_and(|age| age < STALL_MS)
     }
 
+    /// Whether any release shows that its node has a path to the LUN.
+    pub(crate) fn has_read(&self) -> bool {
+        self.claim.readable || self.is_readable()
+    }
+
     /// An upper bound of its encoded size, given texts without control characters.
     fn size(&self, id: &LunId) -> usize {
         let names = self
@@ -90,10 +102,10 @@ impl Entry {
             .chain(self.paths.keys())
             .chain(&self.claim.initiators);
         let texts = names
-            .chain(self.problems.iter().map(|it| &it.1))
+            .chain(self.problems.iter().map(|(_, text)| text))
             .chain([id]);
         let text_bytes: usize = texts.map(|text| 2 * text.len() + 20).sum();
-        256 + text_bytes + 48 * self.claim.disowned.len()
+        320 + text_bytes + 48 * self.claim.disowned.len()
     }
 }
 
@@ -127,7 +139,9 @@ pub(crate) fn split(node: NodeId, boot: BootId, origin: Origin, report: Report) 
         is_last,
         luns,
     };
-    let (mut parts, mut luns, mut size) = (Vec::new(), Report::new(), 0);
+    let mut parts = Vec::new();
+    let mut luns = Report::new();
+    let mut size = 0;
     for (id, entry) in report {
         if size + entry.size(&id) > PAYLOAD_LIMIT - 1024 {
             parts.push(part(parts.len(), false, std::mem::take(&mut luns)));

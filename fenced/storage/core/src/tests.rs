@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Fencing, repairs and stalls on a modelled target. The lab checks the survivors' writes.
 
+mod admission;
 mod lab;
+mod targets;
 mod unknown_keys;
 
 use cmand_view::{BootId, NodeId, PAYLOAD_LIMIT};
@@ -64,7 +66,6 @@ fn fenced_boot_stays_out_and_the_next_one_returns() {
 
 #[test]
 fn victim_never_writes_whenever_it_fails_during_a_repair() {
-    let mut fenced = 0;
     for seed in 0..40 {
         let mut lab = Lab::new(seed, [native, fence_scsi][seed as usize % 2]);
         lab.mount(3, "b").unwrap();
@@ -77,22 +78,19 @@ fn victim_never_writes_whenever_it_fails_during_a_repair() {
         }
         lab.partition(3);
         lab.holds = |node, _, _| node == 3;
-        if let Err(why) = lab.fence(3) {
-            assert!(why.contains("may still arrive"), "seed {seed}: {why}");
-            continue;
-        }
+        lab.release_at_timeout();
+        lab.fence(3)
+            .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         lab.holds = |_, _, _| false;
-        fenced += 1;
         for _ in 0..150 {
             assert!(LUNS.iter().all(|it| !lab.can_write(3, it)), "seed {seed}");
             lab.step();
         }
     }
-    assert!(fenced >= 20, "{fenced}");
 }
 
 #[test]
-fn unfinished_registration_blocks_fencing_even_by_a_restarted_daemon() {
+fn unfinished_registration_is_waited_out_even_by_a_restarted_daemon() {
     let mut lab = Lab::new(1, native);
     *lab.target("a") = Target::default();
     lab.holds = |node, _, it| node == 3 && matches!(it, Command::Register(_));
@@ -100,13 +98,19 @@ fn unfinished_registration_blocks_fencing_even_by_a_restarted_daemon() {
     assert_eq!(lab.problems(1), [Kind::Unprotected]);
     lab.partition(3);
     lab.restart(1);
-    assert!(lab.fence(3).unwrap_err().contains("may still arrive"));
+    lab.release_at_timeout();
+    let start = lab.now_ms();
+    lab.fence(3).unwrap();
+    assert!(lab.now_ms() >= start + crate::exclusion::REGISTRATION_MS);
+    lab.run(1);
+    assert!(!lab.can_write(3, "a"));
 }
 
 #[test]
 fn hung_path_does_not_delay_fencing() {
     let mut lab = Lab::new(1, native);
     lab.holds = |_, path, _| path.sequence == 0;
+    lab.run(10);
     lab.partition(3);
     let start = lab.now_ms();
     lab.fence(3).unwrap();
@@ -137,7 +141,7 @@ fn key_that_returns_after_a_fencing_is_removed_again() {
 #[test]
 fn late_preempt_misses_the_next_boot() {
     let mut lab = Lab::new(1, native);
-    lab.holds = |_, _, it| matches!(it, Command::Preempt(..));
+    lab.holds = |node, _, it| node == 1 && matches!(it, Command::Preempt(..));
     lab.partition(3);
     lab.fence(3).unwrap_err();
     lab.boot(3);
@@ -215,8 +219,7 @@ fn unsuitable_lun_is_refused_and_left_alone() {
         prepare(&mut lab);
         let why = lab.mount(1, "b").unwrap_err();
         assert!(why.contains(reason), "{why}");
-        lab.partition(3);
-        assert_eq!(lab.fence(3), Err(why));
+        lab.run(10);
         assert!(
             !lab.changes
                 .iter()
@@ -279,9 +282,9 @@ fn unused_lun_that_another_host_has_taken_does_not_block_fencing() {
 #[test]
 fn fencing_fails_without_a_path_to_a_lun_of_the_victim() {
     let mut lab = Lab::new(1, native);
+    lab.mount(3, "b").unwrap();
     lab.host(1).disks.remove("b");
     lab.run(10);
-    lab.mount(3, "b").unwrap();
     lab.partition(3);
     assert!(lab.fence(3).unwrap_err().contains("no path to LUN b"));
 }

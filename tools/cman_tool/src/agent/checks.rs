@@ -117,7 +117,9 @@ pub(super) fn check(
         problems.error(Check::NODE_SETUP.fails(format!("{error:#}")));
     }
     if is_active {
-        report.broken_links = check_health(options, &mut problems);
+        let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
+        report.broken_links = check_health(&snapshot, &mut problems);
+        check_volumes(&snapshot, &mut problems);
     }
     report.problems = problems.into_vec();
     Ok(report)
@@ -257,11 +259,10 @@ fn check_witness(
 }
 
 /// Returns the links that do not work to some reachable node.
-fn check_health(options: &Options, problems: &mut Problems) -> Vec<u8> {
-    let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
+fn check_health(snapshot: &Snapshot, problems: &mut Problems) -> Vec<u8> {
     // The files have just been checked directly.
     let is_own = |it: &health::Finding| it.peer.is_none() && it.subject != Some(Subject::Files);
-    for finding in health::check(&snapshot).into_iter().filter(is_own) {
+    for finding in health::check(snapshot).into_iter().filter(is_own) {
         let is_minor =
             MINOR.contains(&finding.check) || finding.subject == Some(Subject::WatchdogDriver);
         problems.add(!is_minor, finding);
@@ -274,6 +275,19 @@ fn check_health(options: &Options, problems: &mut Problems) -> Vec<u8> {
 
     let broken = nodes.flat_map(|it| &it.links).filter(|it| !works(it));
     broken.map(|it| it.link).collect()
+}
+
+fn check_volumes(snapshot: &Snapshot, problems: &mut Problems) {
+    let Ok(fenced) = &snapshot.fenced else {
+        return;
+    };
+    if !fenced.storage.reservations {
+        return;
+    }
+    let volumes = storage_io::admin::shared_physical_volumes();
+    for warning in super::volumes::uncovered(&volumes, &fenced.storage) {
+        problems.warning(Check::STORAGE_DEGRADED.fails(warning));
+    }
 }
 
 #[cfg(test)]

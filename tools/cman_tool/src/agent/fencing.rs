@@ -181,7 +181,7 @@ impl<'a> Fencing<'a> {
         });
         let methods = self
             .plan
-            .course(Purpose::Victim, node, 0)
+            .course(Purpose::Victim, node)
             .levels
             .into_iter()
             .map(|level| {

@@ -50,6 +50,12 @@ pub(super) struct Lab {
     pub(super) targets: BTreeMap<String, Target>,
     /// The commands that do not reach the target yet.
     pub(super) holds: fn(u32, &Path, Command) -> bool,
+    /// When all held commands arrive.
+    pub(super) release_at: Option<Instant>,
+    /// The answer of the target instead of executing a command.
+    pub(super) rejects: fn(Command) -> Option<Error>,
+    /// The second path of the LUN `b` leads to a gateway with its own state.
+    pub(super) gateway: Option<Target>,
     /// The paths on which every command fails.
     pub(super) failed_paths: BTreeSet<Nexus>,
     /// The nodes whose `multipath.conf` has a fixed key.
@@ -106,6 +112,9 @@ impl Lab {
             hosts: BTreeMap::new(),
             targets: LUNS.map(|it| (it.into(), Target::default())).into(),
             holds: |_, _, _| false,
+            release_at: None,
+            rejects: |_| None,
+            gateway: None,
             failed_paths: BTreeSet::new(),
             multipathd_keys: BTreeMap::new(),
             writers: BTreeSet::new(),
@@ -243,6 +252,20 @@ impl Lab {
             .collect()
     }
 
+    pub(super) fn problem_texts(&self, node: u32) -> String {
+        let status = self.hosts[&node].core.status(self.now, &self.cluster);
+        let entries = status.reports[&NodeId(node)].values();
+        let texts = entries
+            .flat_map(|entry| &entry.problems)
+            .map(|(_, text)| text.as_str());
+        Vec::from_iter(texts).join("; ")
+    }
+
+    /// The commands that are held now arrive after the timeout of a registration.
+    pub(super) fn release_at_timeout(&mut self) {
+        self.release_at = Some(self.now.after(crate::COMMAND_MS.into()));
+    }
+
     pub(super) fn now_ms(&self) -> u64 {
         self.now.0
     }
@@ -274,7 +297,7 @@ impl Lab {
             let (node, _, Job::Command(path, command), None) = &self.jobs[*at] else {
                 return false;
             };
-            (self.holds)(*node, path, *command)
+            (self.holds)(*node, path, *command) && self.release_at.is_none_or(|at| self.now < at)
         };
         let ready = Vec::from_iter((0..self.jobs.len()).filter(|it| !is_held(it)));
         if ready.is_empty() && self.messages.is_empty() {
@@ -323,12 +346,20 @@ impl Lab {
             }
             Job::Command(path, command) => (path, *command),
         };
-        let outcome = self
-            .target(&path.name[..1])
-            .execute((node, path.sequence), command);
+        if let Some(error) = (self.rejects)(command) {
+            return Err(error);
+        }
+        let target = match &mut self.gateway {
+            Some(gateway) if path.name == "b1" => gateway,
+            _ => self.targets.get_mut(&path.name[..1]).unwrap(),
+        };
+        let outcome = target.execute((node, path.sequence), command);
         if !matches!(
             command,
-            Command::ReadBlock | Command::ReadKeys | Command::Verify(_)
+            Command::ReadBlock
+                | Command::ReadKeys
+                | Command::Verify(_)
+                | Command::Preempt(_, Key::UNUSED, _)
         ) {
             self.changes.push((node, path.name.clone(), command));
             if self.random(100) < self.loss {
@@ -354,8 +385,10 @@ impl Lab {
         }
     }
 
-    fn feed(&mut self, node: u32, input: Input) {
-        let host = self.hosts.get_mut(&node).unwrap();
+    pub(super) fn feed(&mut self, node: u32, input: Input) {
+        let Some(host) = self.hosts.get_mut(&node) else {
+            return;
+        };
         let cluster = host.stale.as_mut().unwrap_or(&mut self.cluster);
         cluster.is_sound = cluster.is_quorate && !cluster.victims.contains_key(&NodeId(node));
         host.core.handle(self.now, input);

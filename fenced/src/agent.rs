@@ -31,6 +31,8 @@ use fenced_client::Tested;
 use fenced_core::BootId;
 use fenced_core::NodeId;
 use fenced_core::Success;
+use fenced_core::power;
+use fenced_core::power::Switch;
 use fenced_core::victim::CutOff;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
@@ -69,6 +71,8 @@ pub(crate) enum Report {
     },
     /// A node still runs after its power method with this index has reported success.
     Refuted(NodeId, u32),
+    /// An agent switches power.
+    Power(power::Input),
     /// A task needs the reservations of a node.
     Storage(NodeId, runner::Request),
     /// A device was asked whether it answers.
@@ -507,6 +511,25 @@ where
                 continue;
             }
         };
+        let switch = Switch {
+            node: probe.node,
+            method: name.clone(),
+        };
+        // Sending fails only while the daemon exits.
+        let report = async |report| drop(reports.send(report).await);
+        let leave = async |progress: Progress| {
+            let owes_power_on = progress.owes_power_on;
+            let limit_ms = u64::try_from(progress.limit.as_millis()).unwrap_or(u64::MAX);
+            permit(progress).await?;
+            if owes_power_on {
+                report(Report::Power(power::Input::SwitchingOff(
+                    switch.clone(),
+                    limit_ms,
+                )))
+                .await;
+            }
+            Ok(())
+        };
         let mut result = match watchdog.filter(|_| level.watchdog.is_some()) {
             Some(watchdog) => {
                 let mut level = level.clone();
@@ -518,23 +541,24 @@ where
             }
             None => {
                 level
-                    .run(node, &permit, |call, action| runner.fence(call, action))
+                    .run(node, leave, |call, action| runner.fence(call, action))
                     .await
             }
         };
         if result.is_ok() && end == End::Boot {
             let lives = probe.lives().await;
             if lives == Ok(true) && level.watchdog.is_none() {
-                // Sending fails only while the daemon exits.
-                let _ = reports.send(Report::Refuted(probe.node, level.index)).await;
+                report(Report::Refuted(probe.node, level.index)).await;
             }
-            result = lives.and_then(|lives| {
-                if lives {
-                    Err(REFUTED.to_owned())
-                } else {
-                    Ok(())
-                }
-            });
+            // This also restores the power of a machine behind a wrong plug.
+            if level.power_on().next().is_some() {
+                report(Report::Power(power::Input::Off(switch.clone()))).await;
+            }
+            result = match lives {
+                Ok(true) => Err(REFUTED.to_owned()),
+                Ok(false) => Ok(()),
+                Err(why) => Err(why),
+            };
         }
         match result {
             Ok(()) => {

@@ -35,6 +35,7 @@ use crate::agent::Agents;
 use crate::devices::Devices;
 use crate::journal::Journal;
 use crate::operations::Operations;
+use crate::power::PowerOn;
 use crate::readiness::Readiness;
 use crate::reload::Reload;
 use crate::settings::Settings;
@@ -44,7 +45,6 @@ use crate::successor;
 use crate::successor::LEAVE_LIMIT;
 use crate::tie_mark::TieMark;
 use crate::unfencing::Unfencing;
-use crate::unfinished::Unfinished;
 
 /// Paths the daemon works with.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ pub(crate) struct Daemon {
     agents: Agents,
     state_file: StateFile,
     tie_mark: TieMark,
-    unfinished: Unfinished,
+    power_on: PowerOn,
     unfencing: Unfencing,
     storage: Storage,
     reload: Reload,
@@ -153,7 +153,9 @@ impl Daemon {
             Unfencing::new(&places.socket),
         );
         let storage = Storage::new(&places.socket);
+        let (power_on, owed) = PowerOn::open(&places.state).map_err(DaemonError::Thread)?;
         let stored = Stored {
+            owed,
             luns: storage.saved(),
             state: state_file.last().clone(),
             tie: tie_mark.start(),
@@ -174,7 +176,7 @@ impl Daemon {
             storage,
             reload: Reload::new(places.config.clone(), places.node.clone()),
             journal: Journal::default(),
-            unfinished: Unfinished::open(&places.state).map_err(DaemonError::Thread)?,
+            power_on,
             optional_request,
             is_unwanted: false,
             gives_way: false,

@@ -8,10 +8,11 @@
 //! - `daemon`: the event loop and client requests. Start reading here.
 //! - `settings`, `reload`: the active configuration and its replacement.
 //! - `agent`, `operations`, `devices`: fencing operations and device monitors, as tasks.
+//! - `power`: switches fenced nodes on again.
 //! - `liveness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `unfencing`: the agents for this node, which `readiness` waits for.
 //! - `storage`: the helper process for shared disks, and fencing by reservation.
-//! - `state_file`, `tie_mark`, `unfinished`: the state that survives a restart.
+//! - `state_file`, `tie_mark`: the state that survives a restart.
 //! - `journal`: the log lines and the last failure, derived from the core's effects.
 //! - `report`, `replies`: conversions from the core's types to those of the control socket.
 //!
@@ -26,6 +27,7 @@ mod journal;
 mod liveness;
 mod operations;
 mod permit;
+mod power;
 mod readiness;
 mod reload;
 mod replies;
@@ -36,7 +38,6 @@ mod storage;
 mod successor;
 mod tie_mark;
 mod unfencing;
-mod unfinished;
 mod watchdog;
 
 use std::path::PathBuf;

@@ -100,6 +100,7 @@ pub(crate) fn status(
         complaints: Vec::new(),
         unfenceable: Vec::new(),
         last_failed: None,
+        switched_off: Vec::new(),
     }
 }
 

@@ -65,6 +65,7 @@ impl Watchdog {
             method: level.name.clone(),
             device: self.config.device_name(),
             action: config::Action::Reboot,
+            owes_power_on: false,
             limit: level.limit(),
         }
     }

@@ -20,7 +20,6 @@ use crate::assets::Assets;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::shared_fs::MOUNT;
 use crate::shared_fs::step;
 use crate::spec::ClusterSpec;
@@ -132,8 +131,7 @@ impl Pacemaker {
         let holder = self.cluster.node(self.address.holder().await?);
         self.browse(holder, holder.name()).await?;
         let events = self.cluster.power_log().events().into_iter();
-        let resets =
-            events.filter(|event| matches!(event.request.action, Action::Reboot | Action::Off));
+        let resets = events.filter(|event| event.request.action.cuts_power());
         let resets: Vec<String> = resets.filter_map(|event| event.request.plug).collect();
         let expected = &self.expected_resets;
         ensure!(

@@ -61,6 +61,13 @@ pub enum Action {
     Reboot,
 }
 
+impl Action {
+    /// Whether it ends the boot of a machine.
+    pub fn cuts_power(self) -> bool {
+        matches!(self, Self::Off | Self::Reboot)
+    }
+}
+
 /// A request line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {

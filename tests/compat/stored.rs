@@ -4,6 +4,8 @@
 use cmand_core::seal::Fingerprint;
 use fenced_core::snapshot::Contents;
 
+use serde_json::Value;
+
 use crate::RELEASES;
 use crate::fixture;
 use crate::json;
@@ -43,7 +45,12 @@ fn a_node_restarts_on_the_files_of_a_release_and_answers_as_it_did() {
         for line in lines(release, "commands.jsonl") {
             let recorded = json::parse(&line);
             let (command, old) = (recorded["command"].as_str().unwrap(), &recorded["output"]);
-            let (status, new) = node.run(command);
+            let (status, mut new) = node.run(command);
+            // A later release may warn of more.
+            if let Some(warnings) = new.get_mut("warnings").and_then(Value::as_array_mut) {
+                let earlier = old["warnings"].as_array().cloned().unwrap_or_default();
+                warnings.retain(|new| earlier.iter().any(|old| old["message"] == new["message"]));
+            }
             let context = format!("{release}: {command}:\n{old}\nbecame\n{new}");
             assert_eq!(recorded["status"], status, "{context}");
             assert!(json::has_types(old, &new), "{context}");

@@ -2,6 +2,7 @@
 //! Fence agents and their devices.
 
 pub(crate) mod outage;
+pub(crate) mod outlets;
 mod watchdog;
 
 use std::collections::BTreeMap;
@@ -40,33 +41,28 @@ pub(crate) struct Agents {
 
 impl Agents {
     /// An agent is started; it acts after a while, and says so later.
-    fn run_agent(&self, cluster: &mut Cluster, node: u32, victim: u32, run: u64) {
+    fn run_agent(
+        &self,
+        cluster: &mut Cluster,
+        node: u32,
+        victim: u32,
+        run: u64,
+    ) -> Result<(), Violation> {
         let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
-            return;
+            return Ok(());
         };
-        let fenced = cluster.fenceds.nodes[node].as_ref();
-        if fenced.is_some_and(|it| {
-            it.core
-                .domain()
-                .is_suspended(cluster.env.clock(node), NodeId(victim), 0)
-        }) {
-            return cluster.env.at_once(Event::AgentSays {
-                node,
-                process,
-                victim,
-                run,
-                success: None,
-                is_lie: false,
-            });
-        }
-        if let Some(plug) = cluster.env.machines[victim].wrong_plug {
+        let method = first_usable_method(cluster, node, victim);
+        if let Some(plug) = cluster.env.machines[victim].wrong_plug
+            && method == 0
+        {
             if plug != 0 {
                 cluster.env.machines[plug].wrong_resets += 1;
                 cluster.env.at_once(Event::Reset { node: plug });
             }
-            return cluster
+            cluster
                 .env
                 .after(AGENT_MS, Event::WrongPlug { node, victim });
+            return Ok(());
         }
         let act_ms = cluster.env.random.within(10, AGENT_MS);
         // The agent may take a long time to verify its action.
@@ -104,6 +100,9 @@ impl Agents {
             true => CutOff::Unfenced,
             false => CutOff::Fenced,
         };
+        if !cuts_off {
+            outlets::begin_off(cluster, node, victim, limit_ms + AGENT_MS + AFTER_MS)?;
+        }
         if lies_in_tie {
             trace!(cluster.env, "node {node}: the agent lies in the tie");
         } else if cuts_off {
@@ -114,6 +113,10 @@ impl Agents {
                 "node {node}: the agent lies about node {victim}"
             );
             cluster.env.machines[victim].lie = Lie::Told;
+        } else if cluster.env.machines[victim].is_switched_off {
+            trace!(cluster.env, "node {node}: node {victim} is off already");
+        } else if fails && reached == Ok(0) && outlets::acts_after_failure(&mut cluster.env) {
+            request_reset(&mut cluster.env, node, victim, act_ms);
         } else if !fails && cluster.env.mistake != Some(Mistake::AgentLies) {
             match reached.unwrap_or(0) {
                 0 => request_reset(&mut cluster.env, node, victim, act_ms),
@@ -136,12 +139,13 @@ impl Agents {
                 victim,
                 run,
                 success: (!fails).then_some(Success {
-                    method: 0,
+                    method,
                     cut_off: cuts_off.then_some(cut_off),
                 }),
                 is_lie: lies,
             },
         );
+        Ok(())
     }
 
     /// Fails the operations with a wrong plug. Their victim is connected, so it must have answered.
@@ -155,16 +159,12 @@ impl Agents {
             return Ok(());
         };
         for (run, Operation { victim, .. }) in self.operations.get(&process).into_iter().flatten() {
-            let Some(plug) = cluster.env.machines[victim.0].wrong_plug else {
+            if cluster.env.machines[victim.0].wrong_plug.is_none() {
                 continue;
-            };
+            }
             if !is_alive {
                 return broken(format!("the running node {victim} counts as fenced"));
             }
-            // An empty outlet stands for a device that works at the next attempt.
-            cluster.env.machines[victim.0]
-                .wrong_plug
-                .take_if(|_| plug == 0);
             cluster
                 .fenceds
                 .feed(&mut cluster.env, node, Input::Refuted(*victim, 0))?;
@@ -189,9 +189,18 @@ impl Agents {
         self.check_one_survives(&mut cluster.env, victim)?;
         cluster.env.checks.survivors.note_agent(victim);
         cluster.env.summary[Count::Fenced] += 1;
-        cluster.reset(victim);
+        outlets::cut(cluster, victim);
         Ok(())
     }
+}
+
+/// Every node has as many methods as it needs. Only the first can have a wrong plug.
+fn first_usable_method(cluster: &Cluster, node: u32, victim: u32) -> u32 {
+    let Some(fenced) = &cluster.fenceds.nodes[node] else {
+        return 0;
+    };
+    let is_usable = |method: &u32| !fenced.core.domain().is_refuted(NodeId(victim), *method);
+    (0..u32::MAX).find(is_usable).unwrap_or(0)
 }
 
 /// Starts the liveness probe that follows an agent's success.

@@ -334,6 +334,7 @@ impl Cluster {
             | Event::FenceTimer { node, .. }
             | Event::AgentConnects { node, .. }
             | Event::AgentSays { node, .. }
+            | Event::SwitchOn { node, .. }
             | Event::Holder { node, .. }
             | Event::FenceStep { node, .. }
             | Event::DaemonTimer { node, .. }
@@ -346,6 +347,7 @@ impl Cluster {
             | Event::Plock { node, .. } => *node,
             Event::Operator { .. }
             | Event::Agent { .. }
+            | Event::CheckOutlet { .. }
             | Event::San { .. }
             | Event::Excluded { .. }
             | Event::Unfence { .. }

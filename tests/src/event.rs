@@ -138,6 +138,14 @@ pub(crate) enum Event {
     FenceTimer { node: u32, process: u64 },
     /// A fence device carries out the request of a node's agent, and resets a machine.
     Agent { node: u32, victim: u32 },
+    /// An agent switches a machine on again, or reads its status.
+    SwitchOn {
+        node: u32,
+        process: u64,
+        job: fenced_core::power::Job,
+    },
+    /// The operator looks at a machine that was switched off.
+    CheckOutlet { node: u32 },
     /// An agent that has waited for its device reaches it.
     AgentConnects {
         node: u32,

@@ -69,6 +69,8 @@ pub enum Feature {
     Reservations,
     /// The resources are the locks of inodes, and nodes claim their region.
     Claims,
+    /// Devices that are switched off and on separately. They act late, hang, or fail to switch on.
+    PowerSteps,
 }
 
 impl Feature {
@@ -87,6 +89,7 @@ impl Feature {
             Self::Witness => 35,
             Self::Fabric => 40,
             Self::Posix | Self::Guesses => 50,
+            Self::PowerSteps => 70,
         }
     }
 

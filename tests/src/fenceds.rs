@@ -14,6 +14,7 @@ use fenced_core::wire::Message;
 use fenced_core::{Config, Effect, Fencing, Instant, Node, NodeId, Success, Tie};
 
 use self::requests::Requests;
+use crate::agents::outlets;
 use crate::env::machine::{Lie, boot_id};
 use crate::env::{Env, trace};
 use crate::event::Event;
@@ -85,6 +86,10 @@ impl Fenceds {
     ) -> Result<(), Violation> {
         if env.running(node, Who::Fenced) != Some((Who::Fenced, process)) {
             return Ok(());
+        }
+        if success.is_some_and(|success| success.cut_off.is_none()) {
+            let off = fenced_core::power::Input::Off(outlets::switch(victim));
+            self.feed(env, node, Input::Power(off))?;
         }
         let at = env.now_ms / 1_000;
         let result = success.ok_or_else(|| "the agent failed".to_owned());
@@ -313,6 +318,7 @@ impl Fenceds {
             Output::SaveTie(start) => env.machines[node].disk.fence_files.tie = start,
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
             Output::Storage(output) => return crate::san::execute(env, node, own.1, output),
+            Output::Power(output) => outlets::execute(env, node, own.1, output),
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {

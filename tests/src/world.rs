@@ -6,6 +6,7 @@ use dlm_core::platform::{fail, planted};
 
 use crate::agents::Agents;
 use crate::agents::outage::request_reset;
+use crate::agents::outlets;
 use crate::agents::verify;
 use crate::cluster::Cluster;
 use crate::drills::Drills;
@@ -262,7 +263,7 @@ impl World {
                 crate::san::arrive(&mut cluster.env, &is_sound, node, process, *job)?
             }
             Event::Excluded { node, process, run } => {
-                self.agents.excluded(cluster, node, process, run)
+                self.agents.excluded(cluster, node, process, run)?
             }
             Event::Unfence { node } => unfence(cluster, node),
             Event::FenceTimer { node, process } => {
@@ -271,9 +272,12 @@ impl World {
                     .handle_timeout(&mut cluster.env, node, process)?
             }
             Event::Agent { node, victim } => self.agents.agent_acts(cluster, node, victim)?,
+            Event::SwitchOn { node, process, job } => {
+                outlets::switch_on(cluster, node, process, &job)
+            }
+            Event::CheckOutlet { node } => outlets::check(cluster, node)?,
             Event::AgentConnects {
                 node,
-
                 victim,
                 act_ms,
                 ..

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::time::Duration;
-use std::time::Instant;
 
 use cluster_rt::config::Action;
 use cluster_rt::config::Watchdog;
+use tokio::time::Instant;
 use watchdog_core::Terms;
 use watchdog_core::fencing::PATIENCE_MS;
 use watchdog_core::pill::DISK_TIMEOUT_S;
@@ -17,6 +17,7 @@ use crate::method::Delay;
 use crate::method::End;
 use crate::method::Method;
 use crate::method::NOTHING;
+use crate::method::Role;
 use crate::method::Step;
 use crate::run::Call;
 use crate::run::Outcome;
@@ -27,6 +28,12 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Shortest time worth starting an agent for.
 const SHORTEST: Duration = Duration::from_millis(100);
+
+/// The pause between two reads of a status that is still "on".
+const STATUS_PAUSE: Duration = Duration::from_secs(1);
+
+const STILL_ON: &str = "the device still reports on after the off action; check that the plug \
+                        belongs to the node, and that timeout_s suffices for the device";
 
 /// The purpose of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,8 +88,10 @@ pub struct Progress {
     pub device: String,
     /// The action requested of the device.
     pub action: Action,
-    /// Longest time the run may take.
+    /// Longest time the run may take, together with the reads of the status that follow it.
     pub limit: Duration,
+    /// It cuts power that the caller must switch on again: see [`Level::power_on`].
+    pub owes_power_on: bool,
 }
 
 /// Why an attempt did not fence the node.
@@ -94,20 +103,11 @@ enum Failure {
 }
 
 impl Course {
-    /// `first`: the method to begin with; those before it come last. `known`: the agents' metadata,
-    /// by name.
+    /// `known`: the agents' metadata, by name.
     #[must_use]
-    pub fn new(
-        purpose: Purpose,
-        first: u32,
-        methods: &[Method],
-        known: &BTreeMap<String, Metadata>,
-    ) -> Self {
-        let begin = usize::try_from(first).unwrap_or(0) % methods.len().max(1);
-        let placed = (0..).zip(methods);
-        let placed = placed.clone().skip(begin).chain(placed.take(begin));
-        let delay = placed.clone().next().map(|(_, method)| method.delay);
-        let levels = placed.map(|(index, method)| {
+    pub fn new(purpose: Purpose, methods: &[Method], known: &BTreeMap<String, Metadata>) -> Self {
+        let delay = methods.first().map(|method| method.delay);
+        let levels = (0..).zip(methods).map(|(index, method)| {
             let end = match (method.end(known), purpose) {
                 (None, _) => Err(NOTHING),
                 (Some(End::CutOff { .. }), Purpose::Tie) => Err(
@@ -171,15 +171,22 @@ impl Level {
             let extra = self.disk_timeout.unwrap_or(default).saturating_sub(default);
             return Duration::from_millis(terms.wait_ms() + PATIENCE_MS) + 2 * extra;
         }
-        let before = self.steps.iter().filter(|step| !step.is_after);
-        let once: Duration = before.map(|step| step.call.timeout).sum();
+        let before = self.steps.iter().filter(|step| !step.role.is_after());
+        let once: Duration = before.map(Step::own_limit).sum();
         let pauses = RETRY_PAUSE.saturating_mul(self.attempts.saturating_sub(1));
         let all = once.saturating_mul(self.attempts).saturating_add(pauses);
         self.timeout.map_or(all, |timeout| timeout.min(all))
     }
 
-    /// Runs it against the node, again if it fails, as often and as long as it may. `leave` is
-    /// asked before each agent, which `run` then executes.
+    /// The calls that switch the node on again. [`Self::run`] leaves them to the caller.
+    pub fn power_on(&self) -> impl Iterator<Item = &Call> {
+        let steps = self.steps.iter().filter(|step| step.role == Role::PowerOn);
+        steps.map(|step| &step.call)
+    }
+
+    /// Runs it against the node, again if it fails, as often and as long as it may. `run` executes
+    /// each agent, and `leave` is asked before each one that switches something. A status needs no
+    /// permission: that takes the total order, which stalls when the victim was a member.
     ///
     /// # Errors
     /// The last failure before the node was fenced, as text without secrets, or the error of
@@ -233,33 +240,35 @@ impl Level {
         F: Future<Output = Result<(), String>>,
         G: Future<Output = Outcome>,
     {
-        for step in &self.steps {
-            if self.skips_reservations && step.call.is_reservation() {
+        // When the timeout of the last step that switched something ends.
+        let mut deadline = Instant::now();
+        for (index, step) in self.steps.iter().enumerate() {
+            if step.role == Role::PowerOn || self.skips_reservations && step.call.is_reservation() {
                 continue;
             }
             let mut call = step.call.clone();
-            if !step.is_after {
+            if step.role == Role::ConfirmInTime {
+                call.timeout = deadline.saturating_duration_since(Instant::now());
+            }
+            if !step.role.is_after() {
                 call.timeout = call.timeout.min(left());
                 if call.timeout < SHORTEST {
                     let text = format!("the method timed out after {} s", self.limit().as_secs());
                     return Err(Failure::Said(text));
                 }
             }
-            let progress = Progress {
-                method: self.name.clone(),
-                device: call.device.clone(),
-                action: step.action,
-                limit: call.timeout,
+            let result = if step.action == Action::Status {
+                await_off(node, call, run).await
+            } else {
+                let progress = self.progress(index, call.timeout, left());
+                leave(progress).await.map_err(Failure::NoLeave)?;
+                deadline = Instant::now() + call.timeout;
+                switch(node, call, step.action, run).await
             };
-            leave(progress).await.map_err(Failure::NoLeave)?;
-            let begun = Instant::now();
-            let outcome = run(call.clone(), step.action).await;
-            let ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-            let (device, agent, action) = (&call.device, &call.agent, step.action);
-            tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
-            if let Err(why) = judge(step.action, outcome) {
-                let why = format!("device {device}: agent {agent}: {action}: {why}");
-                if !step.is_after {
+            if let Err(why) = result {
+                let Call { device, agent, .. } = &step.call;
+                let why = format!("device {device}: agent {agent}: {}: {why}", step.action);
+                if !step.role.is_after() {
                     return Err(Failure::Said(why));
                 }
                 tracing::warn!(
@@ -271,23 +280,70 @@ impl Level {
         }
         Ok(())
     }
-}
 
-/// Whether an action came out as it must for the node to be fenced.
-fn judge(action: Action, outcome: Outcome) -> Result<(), String> {
-    match (action, outcome) {
-        (Action::Status, Outcome::Off) => Ok(()),
-        (Action::Status, Outcome::Success) => Err(
-            "the device still reports on after the off action; check that the plug belongs to \
-             the node"
-                .into(),
-        ),
-        (_, Outcome::Failure(why)) => Err(why),
-        (_, Outcome::Success) => Ok(()),
-        (_, Outcome::Off) => {
-            Err("unexpected result \"off\" from an action other than status".into())
+    /// Describes the step with this index and timeout. `left` is the method's remaining time.
+    fn progress(&self, index: usize, timeout: Duration, left: Duration) -> Progress {
+        let step = &self.steps[index];
+        let following = self.steps[index + 1..].iter();
+        let reads = following.take_while(|step| step.action == Action::Status);
+        let reading: Duration = reads.map(Step::own_limit).sum();
+        Progress {
+            method: self.name.clone(),
+            device: step.call.device.clone(),
+            action: step.action,
+            limit: timeout + reading.min(left.saturating_sub(timeout)),
+            owes_power_on: step.role == Role::PowerOff && self.power_on().next().is_some(),
         }
     }
+}
+
+async fn run_logged<G: Future<Output = Outcome>>(
+    node: &str,
+    call: &Call,
+    action: Action,
+    run: &impl Fn(Call, Action) -> G,
+) -> Outcome {
+    let begun = Instant::now();
+    let outcome = run(call.clone(), action).await;
+    let ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let Call { device, agent, .. } = call;
+    tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
+    outcome
+}
+
+async fn switch<G: Future<Output = Outcome>>(
+    node: &str,
+    call: Call,
+    action: Action,
+    run: &impl Fn(Call, Action) -> G,
+) -> Result<(), String> {
+    match run_logged(node, &call, action, run).await {
+        Outcome::Success => Ok(()),
+        Outcome::Failure(why) => Err(why),
+        Outcome::Off => Err("unexpected result \"off\" from an action other than status".into()),
+    }
+}
+
+/// Reads the status until the call's timeout, because a device may accept `off` and act later.
+async fn await_off<G: Future<Output = Outcome>>(
+    node: &str,
+    mut call: Call,
+    run: &impl Fn(Call, Action) -> G,
+) -> Result<(), String> {
+    let deadline = Instant::now() + call.timeout;
+    let mut was_on = false;
+    while call.timeout >= SHORTEST {
+        match run_logged(node, &call, Action::Status, run).await {
+            Outcome::Off => return Ok(()),
+            Outcome::Success => was_on = true,
+            // The last read had only the rest of the time.
+            Outcome::Failure(_) if was_on && Instant::now() >= deadline => break,
+            Outcome::Failure(why) => return Err(why),
+        }
+        tokio::time::sleep_until(deadline.min(Instant::now() + STATUS_PAUSE)).await;
+        call.timeout = deadline.saturating_duration_since(Instant::now());
+    }
+    Err(STILL_ON.to_owned())
 }
 
 #[cfg(test)]
@@ -319,22 +375,61 @@ mod tests {
         }
     }
 
-    fn course(purpose: Purpose, first: u32, methods: &[Method]) -> Course {
+    fn course(purpose: Purpose, methods: &[Method]) -> Course {
         let known = BTreeMap::from([("san".to_owned(), Metadata::parse(FABRIC).unwrap())]);
-        Course::new(purpose, first, methods, &known)
+        Course::new(purpose, methods, &known)
     }
 
-    #[test]
-    fn the_method_after_the_one_that_lied_comes_first_and_that_one_last() {
-        let all = ["a", "b", "c"].map(|name| method(name, "pdu"));
-        for (first, want) in [(0, "abc"), (1, "bca"), (2, "cab"), (3, "abc")] {
-            let course = course(Purpose::Victim, first, &all);
-            let order: String = course.levels.iter().map(|level| &*level.name).collect();
-            assert_eq!(order, want);
-            let placed = |level: &Level| all[level.index as usize].name == level.name;
-            assert!(course.levels.iter().all(placed));
-        }
-        assert_eq!(course(Purpose::Victim, 1, &[]).levels, []);
+    const POWER: &str = "<resource-agent><actions><action name='off'/><action name='on'/>\
+        <action name='reboot'/><action name='status'/></actions></resource-agent>";
+
+    /// Runs a method with these devices, each with a timeout of 5 s. Its `off` returns after 1 s, and
+    /// takes effect after `acts_s`. Returns the result, and the announcements.
+    async fn fence_late(devices: usize, acts_s: u64) -> (Result<(), String>, Vec<Progress>) {
+        let known = BTreeMap::from([("bmc".to_owned(), Metadata::parse(POWER).unwrap())]);
+        let mut method = method("m", "bmc");
+        method.calls = vec![(method.calls[0].0.clone(), None); devices];
+        let level = Course::new(Purpose::Tie, &[method], &known)
+            .levels
+            .remove(0);
+        assert_eq!(level.power_on().count(), devices);
+        let begun = Instant::now();
+        let announced = RefCell::new(Vec::new());
+        let leave = async |progress| {
+            announced.borrow_mut().push(progress);
+            Ok(())
+        };
+        let run = async |_, action| match action {
+            Action::Off => {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Outcome::Success
+            }
+            Action::Status if begun.elapsed().as_secs() < acts_s => Outcome::Success,
+            Action::Status => Outcome::Off,
+            Action::On | Action::Reboot | Action::Monitor => panic!("{action}"),
+        };
+        let result = level.run("n2", leave, run).await;
+        assert!(begun.elapsed() <= level.limit());
+        // These are the limits of release 0.4.0, from which the turns of a tie follow.
+        assert_eq!(level.limit().as_secs(), [5, 20][devices - 1]);
+        (result, announced.into_inner())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn off_and_status_share_one_timeout_and_one_announcement() {
+        let (result, announced) = fence_late(1, 4).await;
+        assert_eq!(result, Ok(()));
+        assert!(matches!(&announced[..], [off] if off.owes_power_on && off.limit.as_secs() == 5));
+        let (result, _) = fence_late(1, 6).await;
+        assert!(result.unwrap_err().contains("still reports on"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_off_of_several_announces_all_reads() {
+        let (result, announced) = fence_late(2, 6).await;
+        assert_eq!(result, Ok(()));
+        let limits = announced.iter().map(|progress| progress.limit.as_secs());
+        assert!(limits.eq([5, 15]));
     }
 
     #[test]
@@ -343,8 +438,7 @@ mod tests {
         power.attempts = 3;
         let both = [method("san", "san"), power.clone()];
         let proof = Duration::from_secs(10);
-        let limit =
-            |purpose, methods: &[Method]| course(purpose, 0, methods).limit(proof).as_secs();
+        let limit = |purpose, methods: &[Method]| course(purpose, methods).limit(proof).as_secs();
         assert_eq!(limit(Purpose::Victim, &both), 5 + 3 * 5 + 2 + 10);
         assert_eq!(limit(Purpose::Tie, &both), 3 * 5 + 2 + 10);
         power.timeout = Some(Duration::from_secs(7));
@@ -357,7 +451,7 @@ mod tests {
         both[0].calls.extend(method("m", "fence_scsi").calls);
         for (purpose, count) in [(Purpose::Victim, 2), (Purpose::Tie, 1)] {
             let (level, agents) = (
-                course(purpose, 0, &both).levels.remove(0),
+                course(purpose, &both).levels.remove(0),
                 RefCell::new(Vec::new()),
             );
             let run = |call: Call, _| {
@@ -376,9 +470,8 @@ mod tests {
         let (least, most) = (Duration::from_secs(2), Duration::from_secs(4));
         slow.delay = Delay { least, most };
         let both = [slow, method("m", "pdu")];
-        let first = course(Purpose::Victim, 0, &both);
+        let first = course(Purpose::Victim, &both);
         assert_eq!(first.limit(Duration::ZERO).as_secs(), 4 + 5 + 5);
-        assert_eq!(course(Purpose::Victim, 1, &both).delay, Delay::default());
         let delays = [0, 1, 2000, 2001, u64::MAX].map(|random| first.delay.at(random));
         assert_eq!((delays[0], delays[2], delays[3]), (least, most, least));
         assert!(delays.iter().all(|delay| (least..=most).contains(delay)));
@@ -396,7 +489,7 @@ mod tests {
                 asked.borrow_mut().push(progress.limit);
                 is_left.then_some(()).ok_or_else(|| "not now".to_owned())
             };
-            let level = course(Purpose::Victim, 0, &[method]).levels.remove(0);
+            let level = course(Purpose::Victim, &[method]).levels.remove(0);
             let said = level
                 .run("n2", leave, async |call, action| {
                     crate::run(&call, action).await
@@ -422,7 +515,7 @@ mod tests {
         let timeout = Duration::from_secs(100);
         method.timeout = Some(timeout);
         method.calls[0].0.timeout = 2 * timeout;
-        let level = course(Purpose::Victim, 0, &[method]).levels.remove(0);
+        let level = course(Purpose::Victim, &[method]).levels.remove(0);
         let limit = RefCell::new(Duration::ZERO);
         let leave = async |progress: Progress| {
             limit.replace(progress.limit);
@@ -436,13 +529,5 @@ mod tests {
             .unwrap_err();
         assert!(said.contains("killed"), "{said}");
         assert!(limit.into_inner() <= timeout);
-    }
-
-    #[test]
-    fn a_status_that_says_on_after_an_off_is_a_failure_and_off_elsewhere_too() {
-        assert!(judge(Action::Status, Outcome::Off).is_ok());
-        assert!(judge(Action::Status, Outcome::Success).is_err());
-        assert!(judge(Action::Off, Outcome::Success).is_ok());
-        assert!(judge(Action::Off, Outcome::Off).is_err());
     }
 }

@@ -13,7 +13,7 @@
 //! 1. A run ends when the agent's main process exits. Any processes that it started are killed.
 //! 2. Secrets are passed only on the agent's standard input, and are scrubbed from its output.
 //! 3. All power supplies of a node are switched off, and verified to be off where the agent
-//!    supports `status`, before any of them is switched on again.
+//!    supports `status`, before the node counts as fenced. The caller switches them on again.
 //!
 //! `fenced-core` decides which nodes are fenced and when. `cmand-config` parses the configuration.
 
@@ -48,6 +48,7 @@ pub use metadata::Parameter;
 pub use method::Delay;
 pub use method::End;
 pub use method::Method;
+pub use method::Role;
 pub use method::Step;
 pub use plan::Device;
 pub use plan::Plan;

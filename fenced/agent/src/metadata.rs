@@ -237,6 +237,21 @@ impl Metadata {
         questions.into_iter().find(|action| self.knows(*action))
     }
 
+    /// Whether it has the actions from which fenced composes a reboot.
+    pub(crate) fn can_confirm_off(&self) -> bool {
+        let needed = [Action::Off, Action::Status, Action::On];
+        needed.into_iter().all(|action| self.knows(action))
+    }
+
+    /// Whether it resets by default, instead of switching off and on. Its authors then distrust
+    /// `off`: that of `fence_gce` is a graceful shutdown, which also discards local disks.
+    pub(crate) fn prefers_reset(&self) -> bool {
+        let default = self
+            .parameter("method")
+            .and_then(|method| method.default.as_deref());
+        default.is_some_and(|default| default.eq_ignore_ascii_case("cycle"))
+    }
+
     /// Whether it cuts a node off from storage or network, and does not touch its power: such an
     /// agent has no `reboot`.
     #[must_use]

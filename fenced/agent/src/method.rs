@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A method: what is done with several devices to fence one node.
 //!
-//! A device alone does as it is told. With several, a node could draw power from the feed that is
-//! on again while the next one is switched off, so a reboot of them is taken apart: every feed off,
-//! every feed seen to be off, and only then the feeds on again. A feed that is on again late, or
-//! not at all, is no failure: the node was off.
+//! A power method switches all its devices off, and reads their status. The node is then fenced,
+//! and is switched on again later. A plain `reboot` would be believed without a status, would wait
+//! for a machine that cannot power on, and would let a node run on its second supply.
 //!
 //! A node that is only cut off from its storage may run on. Nothing switches that on again before
 //! somebody has seen to the node, whatever the configuration asks for.
@@ -49,8 +48,46 @@ pub struct Step {
     pub call: Call,
     /// The action requested of the agent.
     pub action: Action,
-    /// Whether the node is fenced by then: a failure from here on is only logged.
-    pub is_after: bool,
+    /// Its part in the method.
+    pub role: Role,
+}
+
+impl Step {
+    /// What it adds to the longest duration of an attempt.
+    #[must_use]
+    pub fn own_limit(&self) -> Duration {
+        if self.role == Role::ConfirmInTime {
+            Duration::ZERO
+        } else {
+            self.call.timeout
+        }
+    }
+}
+
+/// The part of a [`Step`] in its method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Switches a power device off.
+    PowerOff,
+    /// Any other action that fences, or that is a condition for it.
+    Fence,
+    /// Reads the status until it is "off".
+    Confirm,
+    /// The same for a method's only device, in what is left of the timeout of `off`. The two then
+    /// take no longer than the `reboot` of earlier releases, so all compute the same turns in a tie.
+    ConfirmInTime,
+    /// Switches on something other than power. It runs only after the node was seen to be off.
+    Restore,
+    /// Switches a power device on. This follows the fencing operation, whatever its result.
+    PowerOn,
+}
+
+impl Role {
+    /// Whether the node is fenced before this step, so that its result does not matter.
+    #[must_use]
+    pub fn is_after(self) -> bool {
+        matches!(self, Self::Restore | Self::PowerOn)
+    }
 }
 
 /// The state of a node after a method has succeeded.
@@ -87,39 +124,81 @@ impl Method {
     /// that is not in it is taken to know off, on and reboot and nothing else.
     #[must_use]
     pub fn steps(&self, known: &BTreeMap<String, Metadata>) -> Vec<Step> {
-        let step = |call: usize, action, is_after| Step {
-            call: self.calls[call].0.clone(),
-            action,
-            is_after,
-        };
         let actions = self.actions(known);
-        let stays_off = |call: usize| {
-            self.cuts_off_only(known) && kind(&self.calls[call].0, known) == Kind::Fabric
-        };
-        if let [action] = actions[..] {
-            return vec![step(0, action, false)];
+        match (&self.calls[..], &actions[..]) {
+            ([(call, configured)], &[action]) => {
+                steps_of_one(call, action, configured.is_some(), known)
+            }
+            _ => self.steps_of_several(&actions, known),
         }
-        let of = |wanted: &'static [Action]| {
-            let calls = actions.iter().enumerate();
-            let calls = calls.filter(move |(_, action)| wanted.contains(action));
-            calls.map(|(call, _)| call)
+    }
+
+    fn steps_of_several(
+        &self,
+        actions: &[Action],
+        known: &BTreeMap<String, Metadata>,
+    ) -> Vec<Step> {
+        let calls_with = |wanted: Action| {
+            let calls = self.calls.iter().zip(actions);
+            calls
+                .filter(move |(_, action)| [wanted, Action::Reboot].contains(action))
+                .map(|((call, _), _)| (call, kind(call, known)))
         };
         let mut steps = Vec::new();
-        for call in of(&[Action::Off, Action::Reboot]) {
-            steps.push(step(call, Action::Off, false));
+        for (call, kind) in calls_with(Action::Off) {
+            let role = if kind == Kind::Power {
+                Role::PowerOff
+            } else {
+                Role::Fence
+            };
+            steps.push(step(call, Action::Off, role));
         }
-        for call in of(&[Action::Off, Action::Reboot]) {
-            let (call_of, _) = &self.calls[call];
-            let metadata = known.get(&call_of.agent);
-            let is_switch = [Kind::Power, Kind::Fabric].contains(&kind(call_of, known));
-            if is_switch && metadata.is_some_and(|agent| agent.knows(Action::Status)) {
-                steps.push(step(call, Action::Status, false));
+        for (call, kind) in calls_with(Action::Off) {
+            if matches!(kind, Kind::Power | Kind::Fabric) && has_status(call, known) {
+                steps.push(step(call, Action::Status, Role::Confirm));
             }
         }
-        for call in of(&[Action::On, Action::Reboot]).filter(|call| !stays_off(*call)) {
-            steps.push(step(call, Action::On, true));
+        for (call, kind) in calls_with(Action::On) {
+            let stays_off = kind == Kind::Fabric && self.cuts_off_only(known);
+            if kind != Kind::Power && !stays_off {
+                steps.push(step(call, Action::On, Role::Restore));
+            }
+        }
+        for (call, kind) in calls_with(Action::On) {
+            if kind == Kind::Power {
+                steps.push(step(call, Action::On, Role::PowerOn));
+            }
         }
         steps
+    }
+
+    /// Why the method's result is not confirmed by a status, or a setting of it has no effect.
+    pub(crate) fn warning(&self, known: &BTreeMap<String, Metadata>) -> Option<&'static str> {
+        let [(call, configured)] = &self.calls[..] else {
+            return None;
+        };
+        let agent = known.get(&call.agent)?;
+        if kind(call, known) != Kind::Power || needs_reboot(call, agent) {
+            return None;
+        }
+        let wants_cycle = call
+            .options
+            .open("method")
+            .is_some_and(|method| method.eq_ignore_ascii_case("cycle"));
+        match configured {
+            Some(Action::Reboot) if agent.can_confirm_off() => Some(
+                "with action = \"reboot\", recovery waits until the node is on again; remove that \
+                 key unless the agent's off is graceful or destroys something",
+            ),
+            None if wants_cycle && agent.can_confirm_off() => Some(
+                "method = \"cycle\" has no effect, because fenced switches off and on; remove it, \
+                 or add action = \"reboot\"",
+            ),
+            None if !agent.can_confirm_off() => Some(
+                "the agent lacks off, status or on, so its reboot is believed without a status",
+            ),
+            Some(_) | None => None,
+        }
     }
 
     /// The action requested of each call: from the configuration, or the agent's default.
@@ -290,6 +369,45 @@ impl Method {
     }
 }
 
+/// The steps of a method with one device. `is_configured`: the action is not the agent's default.
+fn steps_of_one(
+    call: &Call,
+    action: Action,
+    is_configured: bool,
+    known: &BTreeMap<String, Metadata>,
+) -> Vec<Step> {
+    let plain = vec![step(call, action, Role::Fence)];
+    let Some(agent) = known.get(&call.agent) else {
+        return plain;
+    };
+    if kind(call, known) != Kind::Power || needs_reboot(call, agent) {
+        return plain;
+    }
+    let off = step(call, Action::Off, Role::PowerOff);
+    let status = step(call, Action::Status, Role::ConfirmInTime);
+    if action == Action::Off && agent.knows(Action::Status) {
+        vec![off, status]
+    } else if action == Action::Reboot && !is_configured && agent.can_confirm_off() {
+        vec![off, status, step(call, Action::On, Role::PowerOn)]
+    } else {
+        plain
+    }
+}
+
+fn step(call: &Call, action: Action, role: Role) -> Step {
+    let call = call.clone();
+    Step { call, action, role }
+}
+
+fn needs_reboot(call: &Call, agent: &Metadata) -> bool {
+    agent.prefers_reset() || stock::needs_reboot(&call.agent)
+}
+
+pub(crate) fn has_status(call: &Call, known: &BTreeMap<String, Metadata>) -> bool {
+    let agent = known.get(&call.agent);
+    agent.is_some_and(|agent| agent.knows(Action::Status))
+}
+
 /// The kind of this call's agent, which decides what its success proves.
 fn kind(call: &Call, known: &BTreeMap<String, Metadata>) -> Kind {
     Kind::of_call(call, known.get(&call.agent))
@@ -333,7 +451,7 @@ mod tests {
     fn shown(method: &Method) -> String {
         let steps = method.steps(&known()).into_iter();
         let word = |step: Step| {
-            let after = if step.is_after { "*" } else { "" };
+            let after = if step.role.is_after() { "*" } else { "" };
             format!("{}{}{after}", step.action, &step.call.device[1..])
         };
         steps.map(word).collect::<Vec<_>>().join(" ")
@@ -346,7 +464,7 @@ mod tests {
         use Action::Reboot;
         for (calls, want) in [
             (&[("pdu", Reboot)][..], "reboot0"),
-            (&[("pdu", Off)], "off0"),
+            (&[("pdu", Off)], "off0 status0"),
             (
                 &[("pdu", Reboot), ("pdu", Reboot)],
                 "off0 off1 status0 status1 on0* on1*",
@@ -367,7 +485,7 @@ mod tests {
             // A node that is off may have its storage back, one that runs may not.
             (
                 &[("pdu", Reboot), ("san", Reboot)],
-                "off0 off1 status0 on0* on1*",
+                "off0 off1 status0 on1* on0*",
             ),
             (&[("san", Reboot), ("san", Reboot)], "off0 off1"),
             (&[("san", Off), ("san", Off), ("san", On)], "off0 off1"),
@@ -406,12 +524,42 @@ mod tests {
 
     #[test]
     fn without_a_word_an_agent_does_what_it_does_best() {
-        for (agent, want) in [("pdu", "reboot0"), ("san", "off0"), ("own", "reboot0")] {
+        for (agent, want) in [
+            ("pdu", "off0 status0 on0*"),
+            ("san", "off0"),
+            ("own", "reboot0"),
+        ] {
             let mut method = method(&[(agent, Action::On)]);
             method.calls[0].1 = None;
             assert_eq!(shown(&method), want, "{agent}");
             assert_eq!(method.complaints(&known()), Vec::<String>::new());
         }
+    }
+
+    #[test]
+    fn an_agent_whose_off_does_harm_keeps_its_reboot() {
+        let resets = KNOWS_STATUS.replace(
+            "<actions>",
+            "<parameter name='method'><content default='cycle'/></parameter><actions>",
+        );
+        for (agent, metadata) in [("fence_gce", resets.as_str()), ("fence_xvm", KNOWS_STATUS)] {
+            let known = BTreeMap::from([(agent.to_owned(), Metadata::parse(metadata).unwrap())]);
+            let mut method = method(&[(agent, Action::On)]);
+            method.calls[0].1 = None;
+            let actions = method.steps(&known).into_iter().map(|step| step.action);
+            assert!(actions.eq([Action::Reboot]), "{agent}");
+            assert_eq!(method.warning(&known), None);
+        }
+    }
+
+    #[test]
+    fn a_configured_reboot_and_an_unused_cycle_are_reported() {
+        let mut method = method(&[("pdu", Action::Reboot)]);
+        assert!(method.warning(&known()).unwrap().contains("recovery waits"));
+        method.calls[0].1 = None;
+        assert_eq!(method.warning(&known()), None);
+        method.calls[0].0.options.set("method", "Cycle", false);
+        assert!(method.warning(&known()).unwrap().contains("has no effect"));
     }
 
     #[test]

@@ -248,7 +248,7 @@ impl Plan {
     #[must_use]
     pub fn tie_attempt(&self, node: NodeId, disk_timeout: Duration) -> Attempt {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let mut course = self.course(Purpose::Tie, node, 0);
+        let mut course = self.course(Purpose::Tie, node);
         let delay = std::mem::take(&mut course.delay);
         let limit = match &course.levels[..] {
             // A node that has a pill writes none, so a turn need not cover the wait.
@@ -263,25 +263,37 @@ impl Plan {
         }
     }
 
-    /// All that a run against a node does. `first`: the method it begins with.
+    /// All that a run against a node does.
     #[must_use]
-    pub fn course(&self, purpose: Purpose, node: NodeId, first: u32) -> Course {
+    pub fn course(&self, purpose: Purpose, node: NodeId) -> Course {
         let methods = self.methods.get(&node).map_or(&[][..], Vec::as_slice);
-        let Some(watchdog) = &self.sources.watchdog else {
-            return Course::new(purpose, first, methods, &self.known);
-        };
-        let mut levels = Course::new(purpose, 0, methods, &self.known).levels;
-        levels.push(Level::of_watchdog(methods.len(), watchdog));
-        let first = first as usize % levels.len();
-        levels.rotate_left(first);
-        let delay = methods.get(first).map(|it| it.delay).unwrap_or_default();
-        Course { delay, levels }
+        let mut course = Course::new(purpose, methods, &self.known);
+        if let Some(watchdog) = &self.sources.watchdog {
+            course
+                .levels
+                .push(Level::of_watchdog(methods.len(), watchdog));
+        }
+        course
+    }
+
+    /// The calls that switch a node on again after the method with this name.
+    #[must_use]
+    pub fn power_on(&self, node: NodeId, method: &str) -> Vec<Call> {
+        let levels = self.course(Purpose::Victim, node).levels;
+        let named = levels.iter().filter(|level| level.name == method);
+        named.flat_map(Level::power_on).cloned().collect()
+    }
+
+    /// Whether the agent of a call can report the status.
+    #[must_use]
+    pub fn has_status(&self, call: &Call) -> bool {
+        crate::method::has_status(call, &self.known)
     }
 
     /// The name of a node's method with this index; empty if there is none.
     #[must_use]
     pub fn method_name(&self, node: NodeId, index: Option<u32>) -> String {
-        let mut levels = self.course(Purpose::Victim, node, 0).levels.into_iter();
+        let mut levels = self.course(Purpose::Victim, node).levels.into_iter();
         let level = levels.find(|level| Some(level.index) == index);
         level.map(|level| level.name).unwrap_or_default()
     }

@@ -31,6 +31,23 @@ const NEED_SBD: [&str; 2] = ["fence_sbd", "fence_watchdog"];
 /// with that option control one machine, and ignore `plug` unless `port_as_ip` is set.
 const PLUG_BESIDE_PORT_AS_IP: [&str; 2] = ["fence_powerman", "fence_vmware"];
 
+/// Power agents for which `off`, `status` and `on` cannot replace `reboot`, although their metadata
+/// lists all three.
+const NEED_REBOOT: [&str; 4] = [
+    // `off` removes a container that was started with `--rm`.
+    "fence_docker",
+    // `status` exits with 0 for a machine that is off.
+    "fence_ecloud",
+    // `off` removes a transient domain. `reboot` saves its definition first.
+    "fence_virt",
+    "fence_xvm",
+];
+
+/// Whether only the agent's own `reboot` resets a node without harm.
+pub(crate) fn needs_reboot(agent: &str) -> bool {
+    NEED_REBOOT.contains(&program(agent))
+}
+
 /// The file name of an agent's program.
 pub(crate) fn program(agent: &str) -> &str {
     let name = Path::new(agent).file_name().and_then(|name| name.to_str());

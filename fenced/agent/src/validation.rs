@@ -56,6 +56,9 @@ impl Validation<'_> {
                         self.dump_senders(node, call),
                         self.proxmox_host(node, call),
                         self.timeout(call),
+                        method
+                            .warning(self.known)
+                            .map(|text| Complaint::warning(0, text.to_owned())),
                     ];
                     found.extend(of_call.into_iter().flatten().map(|complaint| {
                         let (name, device) = (&method.name, &call.device);

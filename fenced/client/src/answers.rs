@@ -62,7 +62,7 @@ pub struct PlannedStep {
     pub agent: String,
     /// The agent's action, such as `off` or `reboot`.
     pub action: String,
-    /// The agent's timeout, in milliseconds.
+    /// The agent's timeout, in milliseconds; 0 if it shares that of the previous step.
     pub limit_ms: u64,
     /// Whether the step follows the fencing, so that its result does not matter.
     pub after: bool,

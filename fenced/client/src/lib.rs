@@ -58,7 +58,7 @@ pub enum Request {
     /// The LUNs of all nodes. Anybody may ask.
     Storage,
     /// Protect the LUNs of a lockspace that is about to start. Answered when this node may write to
-    /// them, and refused if reservations cannot protect one. There is no timeout.
+    /// them, and refused if reservations cannot protect one, or have not after 30 s with quorum.
     Cover {
         /// The name of the lockspace.
         lockspace: String,
@@ -405,6 +405,21 @@ pub struct Status {
     /// The victim of the attempt in `last_failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failed: Option<NodeId>,
+    /// The power methods that this node has switched off, and has failed to switch on again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub switched_off: Vec<SwitchedOff>,
+}
+
+/// A power method whose devices may still be off after a fencing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct SwitchedOff {
+    /// Name of the node that was to be fenced.
+    pub name: String,
+    /// Name of the method.
+    pub method: String,
+    /// The devices that are not known to be on, each with its status or error.
+    pub failure: String,
 }
 
 /// The two halves of a subscriber's connection.

@@ -8,8 +8,8 @@ mod effect;
 mod effort;
 pub mod ensure;
 mod membership;
-mod miswired;
 mod operations;
+mod refuted;
 mod replica;
 mod resets;
 mod revived;
@@ -31,15 +31,14 @@ pub use effect::LOG_EVERY;
 pub use effect::LOG_FULL;
 pub use effort::Effort;
 pub use group_transfer::Limits;
-pub use operations::RETURN_MS;
 pub use operations::Wait;
 pub use status::State;
 pub use tie::TieWait;
 
 use self::change::Change;
 use self::membership::Membership;
-use self::miswired::Miswired;
 use self::operations::Operations;
+use self::refuted::Refuted;
 use self::replica::Applied;
 use self::resets::Resets;
 use self::sightings::Sightings;
@@ -55,7 +54,6 @@ use crate::Tie;
 use crate::View;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
-use crate::victim::How;
 use crate::victim::Success;
 use crate::wire::Message;
 
@@ -69,7 +67,7 @@ pub struct Domain {
     lockspaces: Lockspaces,
     protocols: Protocols,
     sightings: Sightings,
-    miswired: Miswired,
+    refuted: Refuted,
     /// The nodes that an operator has unfenced here, until that is delivered.
     unfenced_here: BTreeSet<NodeId>,
 }
@@ -86,7 +84,7 @@ impl Domain {
             lockspaces: Lockspaces::default(),
             protocols: Protocols::new(),
             sightings: Sightings::default(),
-            miswired: Miswired::default(),
+            refuted: Refuted::default(),
             unfenced_here: BTreeSet::new(),
         }
     }
@@ -107,7 +105,7 @@ impl Domain {
     pub fn reconfigure(&mut self, now: Instant, config: Config, fx: &mut Vec<Effect>) {
         debug_assert_eq!(config.node, self.group.config.node);
         self.group.config = config;
-        self.miswired = Miswired::default();
+        self.refuted = Refuted::default();
         fx.push(Effect::Changed);
         self.handle_timeout(now, fx);
     }
@@ -154,7 +152,6 @@ impl Domain {
     /// Handles a cluster view.
     pub fn handle_view(&mut self, now: Instant, view: View, fx: &mut Vec<Effect>) {
         self.sightings.note_view(&view);
-        self.miswired.note_view(&self.group, &view, fx);
         fx.push(Effect::Changed);
         self.replicate(now, fx, |it, out| it.deliver(now, Change::View(view), out));
         self.handle_timeout(now, fx);
@@ -178,7 +175,9 @@ impl Domain {
         self.lockspaces.handle_group(group, fx);
         self.protocols.handle_group(me, group, fx);
         if !group.joined.is_empty() {
-            self.miswired.announce(fx);
+            for (&node, victim) in self.group.replica().victims() {
+                fx.extend(self.refuted.announcement(node, victim.boot_id));
+            }
         }
         self.replicate(now, fx, |it, out| it.handle_group(now, group, out));
         fx.push(Effect::Changed);
@@ -206,6 +205,17 @@ impl Domain {
             }
             Message::Uses { lockspaces } => self.lockspaces.note(from, lockspaces),
             Message::Knows { protocol } => self.protocols.note(from, protocol),
+            Message::Accuse {
+                node,
+                boot_id: None,
+                request,
+                ..
+            } => {
+                // Only an operator names no boot.
+                self.refuted.forget(node);
+                self.deliver(now, from, message, fx);
+                fx.extend(is_own.then_some(Effect::Answered { request }));
+            }
             Message::Accuse { request, .. }
             | Message::Unfence { request, .. }
             | Message::Acknowledge { request, .. } => {
@@ -213,12 +223,11 @@ impl Domain {
                 fx.extend(is_own.then_some(Effect::Answered { request }));
             }
             Message::End {
-                node, suspended, ..
-            } if !suspended.is_empty() => {
-                if self.victim(node).is_some() || !self.group.has_replica() {
-                    self.miswired.note_announced(node, suspended);
-                }
-            }
+                node,
+                suspended,
+                boot_id,
+                ..
+            } if !suspended.is_empty() => self.refuted.add(node, boot_id, suspended),
             Message::Done { .. }
             | Message::Returned { .. }
             | Message::Begin { .. }
@@ -253,19 +262,18 @@ impl Domain {
                 }
                 Applied::Accused(node, reason) => {
                     operations.add(now, &group.config, node, &reason);
-                    self.miswired.note_accused(node);
                     fx.extend([Effect::Accused { node, reason }, Effect::Changed]);
                 }
-                Applied::Refuted(node, boot) => operations.note_refuted(now, node, boot),
+                Applied::Refuted(node, record) => {
+                    self.refuted.add(node, record.boot_id, record.method);
+                }
                 Applied::Recalled(node) => {
                     operations.reschedule(node, now.after(group.config.post_join_delay_ms));
                 }
                 Applied::Settled(node, view) => self.sightings.note_cleared(node, view),
                 Applied::Cleared(node, record) => {
-                    operations.remove(now, node, record.how);
-                    if record.how != How::Agent {
-                        self.miswired.forget(node);
-                    }
+                    operations.remove(node);
+                    self.refuted.note_cleared(node);
                     fx.extend([Effect::Cleared { node, record }, Effect::Changed]);
                 }
                 Applied::AccessChanged(node) => self.unfenced_here.retain(|it| *it != node),
@@ -360,14 +368,18 @@ impl Domain {
     }
 
     /// Records that a node still ran after this power method had reported success.
-    pub fn handle_refuted(
-        &mut self,
-        now: Instant,
-        node: NodeId,
-        method: u32,
-        fx: &mut Vec<Effect>,
-    ) {
-        self.miswired.note_refuted(now, node, method, fx);
+    pub fn handle_refuted(&mut self, node: NodeId, method: u32, fx: &mut Vec<Effect>) {
+        let boot = self.boot_of(node);
+        self.refuted.add(node, boot, [method]);
+        fx.extend(self.refuted.announcement(node, boot));
+    }
+
+    /// Cancels this daemon's operation against a victim, if that waits for an announcement. Its
+    /// first device is about to be switched on, so it must not continue with the second.
+    pub(crate) fn cancel_stalled(&mut self, node: NodeId, fx: &mut Vec<Effect>) {
+        if !self.is_being_fenced(node) {
+            self.operations.abandon_own(&self.group, node, fx);
+        }
     }
 
     /// Handles the start or the end of a tie.
@@ -388,6 +400,7 @@ impl Domain {
     /// Fences the peer of a tie at once, for an operator. Returns `false` for any other node.
     pub fn fence_in_tie(&mut self, now: Instant, node: NodeId, fx: &mut Vec<Effect>) -> bool {
         if self.is_in_tie(node) {
+            self.refuted.forget(node);
             self.race.order(now);
             self.poll_race(now, fx);
         }

@@ -16,13 +16,13 @@
 //! 3. A victim is cleared only at a point in the total order: by a group message, or by a view in
 //!    which it has rejoined after a reboot.
 //! 4. The fence master starts the agents, only while it is quorate, and never against itself. The
-//!    next daemon takes over a victim that stays unfenced for long. While there
+//!    next daemon takes over after a failure, or if a victim stays unfenced for long. While there
 //!    is quorum and another victim remains, there is a master. The exception is a tie between two
 //!    voters (`domain/tie.rs`), in which the two nodes take [`turns`]. An expelled node is also
 //!    reset without quorum, at its own request (`domain/resets.rs`).
-//! 5. A node that is reachable in a boot that was fenced becomes a victim again, and fencing starts
-//!    with the method after the one that reported the false success. A node that is reachable in
-//!    an earlier boot also becomes a victim (`domain/revived.rs`).
+//! 5. A node that is reachable in a boot that was fenced becomes a victim again, and the method that
+//!    reported the false success is not used against that boot (`domain/refuted.rs`). A node that
+//!    is reachable in an earlier boot also becomes a victim (`domain/revived.rs`).
 //! 6. Each agent is announced to all daemons, with its timeout, before it starts. No other daemon
 //!    starts an agent against that victim until the timeout expires or the operation ends.
 //! 7. The replicated state survives a restart of all fence daemons. Each daemon saves it, and a
@@ -30,10 +30,12 @@
 //!    For a limited time it reports none until all cluster members have (`domain/unheard.rs`).
 //! 8. A daemon reports a state ([`Domain::state`] with a view above 0) only after it has received
 //!    the domain's state or has formed the domain.
+//! 9. What a daemon has switched off, it switches on again or reports ([`power`]).
 
 pub mod domain;
 pub mod node;
 pub mod past;
+pub mod power;
 pub mod run;
 pub mod snapshot;
 pub mod turns;

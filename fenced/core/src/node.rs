@@ -33,6 +33,9 @@ use crate::NodeId;
 use crate::domain::Domain;
 use crate::domain::Effect;
 use crate::domain::commands::Undelivered;
+use crate::power;
+use crate::power::Debts;
+use crate::victim::How;
 use storage_core::Storage;
 
 /// The group that all fence daemons join.
@@ -56,6 +59,7 @@ struct Parts {
     clients: Clients,
     unfencing: Unfencing,
     storage: Option<Storage>,
+    debts: Debts,
     reload: Reload,
     published: Published,
 }
@@ -78,6 +82,7 @@ impl Node {
             unfencing: Unfencing::new(reload.own_unfencing(), stored.unfencing),
             reload,
             storage,
+            debts: Debts::new(stored.owed),
             published: Published::default(),
         };
         Self { domain, parts }
@@ -109,6 +114,9 @@ impl Node {
             self.parts.requests.next_timeout(),
             self.parts.unfencing.next_timeout(),
             self.parts.storage.as_ref().map(Storage::next_timeout),
+            self.parts
+                .debts
+                .next_timeout(|node| self.domain.activity(node)),
         ];
         all.into_iter().flatten().min()
     }
@@ -136,6 +144,11 @@ impl Node {
     pub fn storage(&self, now: Instant) -> storage_core::Status {
         let status = |it: &Storage| it.status(now, &disks::cluster(&self.domain));
         self.parts.storage.as_ref().map(status).unwrap_or_default()
+    }
+
+    /// The methods that this daemon has failed to switch on again, each with the error.
+    pub fn switched_off(&self) -> impl Iterator<Item = (&power::Switch, &str)> {
+        self.parts.debts.failures()
     }
 
     /// The failure of a client for which this daemon must keep running, if there is one.
@@ -179,7 +192,11 @@ impl Parts {
             },
             Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
-            Input::Refuted(node, method) => domain.handle_refuted(now, node, method, fx),
+            Input::Refuted(node, method) => domain.handle_refuted(node, method, fx),
+            Input::Power(input) => {
+                let output = self.debts.handle(now, input);
+                cx.out.extend(output.map(Output::Power));
+            }
             Input::Storage(_) => {}
             Input::Timeout => domain.handle_timeout(now, fx),
             Input::AgentReady { node, run, .. } if self.reload.is_renamed(node) => {
@@ -268,10 +285,22 @@ impl Parts {
             self.unfencing.reconfigure(cx, self.reload.own_unfencing());
         }
         self.unfencing.poll(cx);
+        self.pay_debts(cx);
         self.clients.publish(cx, self.awaits_unfencing());
         self.published.update(cx);
         self.requests.poll(cx, &self.reload);
         self.route_effects(cx);
+    }
+
+    fn pay_debts(&mut self, cx: &mut Context) {
+        for output in self.debts.poll(cx.now, |node| cx.domain.activity(node)) {
+            if let power::Output::Start(job) = &output
+                && !job.only_reads
+            {
+                cx.domain.cancel_stalled(job.switch.node, &mut cx.effects);
+            }
+            cx.out.push(Output::Power(output));
+        }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the driver gets the rest")]
@@ -281,6 +310,12 @@ impl Parts {
                 Effect::Send(message) => self.requests.note_sent(cx, message),
                 Effect::Answered { request } => self.requests.handle_delivered(*request),
                 Effect::Open { number } => self.unfencing.handle_delivered(cx, *number),
+                Effect::Cleared { node, record } if record.how == How::Override => {
+                    self.debts.note_acknowledged(*node);
+                }
+                Effect::TieBroken { tie, fencing } if fencing.method.is_none() => {
+                    self.debts.note_acknowledged(tie.node);
+                }
                 _ => {}
             }
             cx.out.push(Output::Domain(Box::new(effect)));

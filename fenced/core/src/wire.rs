@@ -114,9 +114,13 @@ pub enum Message {
         /// Each method's error, for people; empty if the run was given up.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         why: String,
-        /// The node's methods that switch another node. Such a message has the run number 0.
+        /// The node's methods that have reported a false success. Such a message has the run
+        /// number 0.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         suspended: BTreeSet<u32>,
+        /// The boot that has survived those methods. Release 0.4.0 does not send it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        boot_id: Option<BootId>,
     },
     /// The sender's saved state of earlier domains that this domain lacks.
     Recall {
@@ -465,7 +469,7 @@ mod tests {
                 Message::End {
                     node: n,
                     run: 3,
-                    why: String::new(), suspended: BTreeSet::new(),
+                    why: String::new(), suspended: BTreeSet::new(), boot_id: None,
                 },
                 r#"{"end":{"node":2,"run":3}}"#.into(),
             ),
@@ -473,10 +477,10 @@ mod tests {
                 Message::End {
                     node: n,
                     run: 3,
-                    why: "no answer".into(), suspended: BTreeSet::new(),
+                    why: "no answer".into(), suspended: BTreeSet::new(), boot_id: None,
                 },
                 r#"{"end":{"node":2,"run":3,"why":"no answer"}}"#.into(),
-            ), (Message::End { node: n, run: 0, why: String::new(), suspended: [1].into() }, r#"{"end":{"node":2,"run":0,"suspended":[1]}}"#.into()),
+            ), (Message::End { node: n, run: 0, why: String::new(), suspended: [1].into(), boot_id: None }, r#"{"end":{"node":2,"run":0,"suspended":[1]}}"#.into()),
             (
                 Message::Recall {
                     content: Contents::default(),

@@ -32,20 +32,15 @@ fn method(name: &str, agent: &str) -> Method {
 
 /// The course of a run without a delay, with nothing known of agents.
 fn at_once(methods: &[Method]) -> (Duration, Course) {
-    let course = Course::new(Purpose::Victim, 0, methods, &BTreeMap::new());
+    let course = Course::new(Purpose::Victim, methods, &BTreeMap::new());
     (Duration::ZERO, course)
 }
 
-async fn run(
-    purpose: Purpose,
-    first: u32,
-    methods: &[Method],
-    probe: &Probe,
-) -> Result<Done, String> {
+async fn run(purpose: Purpose, methods: &[Method], probe: &Probe) -> Result<Done, String> {
     let san = "<resource-agent><actions><action name=\"off\"/><action name=\"on\"/></actions>\
                </resource-agent>";
     let known = BTreeMap::from([("echo".to_owned(), Metadata::parse(san).unwrap())]);
-    let course = Course::new(purpose, first, methods, &known);
+    let course = Course::new(purpose, methods, &known);
     let (reports, _) = mpsc::channel(1);
     fence("n2", &course, probe, None, &reports, async |_| Ok(())).await
 }
@@ -95,7 +90,7 @@ fn probe(cmand: PathBuf) -> Probe {
 async fn an_agent_is_not_believed_while_the_node_lives() {
     let both = [method("first", "true"), method("second", "true")];
     let one_lie = probe(cmand("one", &[true]));
-    let result = run(Purpose::Victim, 0, &both, &one_lie).await;
+    let result = run(Purpose::Victim, &both, &one_lie).await;
     let said = &result.as_ref().unwrap().failures;
     assert!(
         said[0].contains("method first: the agent reported success"),
@@ -103,13 +98,13 @@ async fn an_agent_is_not_believed_while_the_node_lives() {
     );
     assert_eq!(bare(result), Ok(done("second", 1)));
     let lies = probe(cmand("both", &[true, true]));
-    let error = run(Purpose::Victim, 0, &both, &lies).await.unwrap_err();
+    let error = run(Purpose::Victim, &both, &lies).await.unwrap_err();
     assert!(
         error.contains("method second: the agent reported success, but"),
         "{error}"
     );
     let gone = probe(PathBuf::from("/nonexistent"));
-    let error = run(Purpose::Victim, 0, &both, &gone).await.unwrap_err();
+    let error = run(Purpose::Victim, &both, &gone).await.unwrap_err();
     assert!(
         error.contains("the liveness probe through cmand failed"),
         "{error}"
@@ -122,44 +117,27 @@ async fn the_next_method_is_tried_and_every_failure_told() {
     let (bad, good) = (method("first", "false"), method("second", "true"));
     let both = [bad.clone(), good];
     assert_eq!(
-        bare(run(Purpose::Victim, 0, &both, &silent).await),
+        bare(run(Purpose::Victim, &both, &silent).await),
         Ok(done("second", 1))
     );
-    let error = run(Purpose::Victim, 0, &[bad], &silent).await.unwrap_err();
+    let error = run(Purpose::Victim, &[bad], &silent).await.unwrap_err();
     assert!(
         error.contains("method first: device test: agent false"),
         "{error}"
     );
-    let error = run(Purpose::Victim, 0, &[], &silent).await.unwrap_err();
+    let error = run(Purpose::Victim, &[], &silent).await.unwrap_err();
     assert!(error.contains("no fence method"), "{error}");
-}
-
-#[tokio::test]
-async fn the_method_after_the_one_that_lied_comes_first_and_that_one_last() {
-    let silent = probe(cmand("lied", &[]));
-    let all = [
-        method("a", "true"),
-        method("b", "false"),
-        method("c", "true"),
-    ];
-    for (first, name, index) in [(0, "a", 0), (1, "c", 2), (2, "c", 2), (3, "a", 0)] {
-        let result = run(Purpose::Victim, first, &all, &silent).await;
-        assert_eq!(bare(result), Ok(done(name, index)), "from {first}");
-    }
-    let only = [method("a", "true")];
-    let result = run(Purpose::Victim, 1, &only, &silent).await;
-    assert_eq!(result, Ok(done("a", 0)));
 }
 
 #[tokio::test]
 async fn only_power_decides_a_tie() {
     let silent = probe(cmand("power", &[]));
     let both = [method("san", "echo"), method("power", "true")];
-    let result = run(Purpose::Victim, 0, &both, &silent).await;
+    let result = run(Purpose::Victim, &both, &silent).await;
     assert_eq!(result.map(|done| done.name), Ok("san".to_owned()));
-    let result = run(Purpose::Tie, 0, &both, &silent).await;
+    let result = run(Purpose::Tie, &both, &silent).await;
     assert_eq!(bare(result), Ok(done("power", 1)));
-    let result = run(Purpose::Tie, 0, &both[..1], &silent).await;
+    let result = run(Purpose::Tie, &both[..1], &silent).await;
     let error = result.unwrap_err();
     assert!(error.contains("only power fencing resolves"), "{error}");
 }
@@ -225,6 +203,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             Report::Device { .. }
             | Report::Restored { .. }
             | Report::Refuted { .. }
+            | Report::Power(_)
             | Report::Planned { .. }
             | Report::Storage(..)
             | Report::Probed { .. }

@@ -24,8 +24,9 @@ use crate::events;
 use crate::replies;
 use crate::report;
 
-pub(super) const SUSPENDED: &str = "suspended, because it seems to switch another node; reset the \
-                                    node by hand, and correct its plug";
+pub(super) const REFUTED: &str = "skipped, because the node has kept running after this method \
+                                  reported success; correct its plug, or run `fence_tool fence` \
+                                  to try it again";
 
 impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
@@ -47,9 +48,6 @@ impl Daemon {
             }
             next = self.reload.news.take();
         }
-        let steps = self.agents.operations.steps();
-        let attempts = steps.filter_map(|(node, step)| self.attempt(node, &step.method));
-        self.unfinished.set_running(attempts.collect());
         Ok(())
     }
 
@@ -111,6 +109,10 @@ impl Daemon {
                     .start(attempt, calls, self.agents.sender().clone());
             }
             Output::Storage(output) => self.execute_storage(output, now),
+            Output::Power(output) => {
+                self.power_on
+                    .execute(output, &self.settings, self.agents.sender())
+            }
             Output::EndWindow => self.agents.end_maintenance(),
             Output::CancelUnfencing => self.unfencing.cancel(),
             Output::Save(state) => self.state_file.keep(state),
@@ -154,10 +156,9 @@ impl Daemon {
                 node,
                 run,
                 attempt,
-                first,
                 is_tie,
                 ..
-            } => self.start_operation(node, run, is_tie, (first, attempt)),
+            } => self.start_operation(node, run, is_tie, attempt),
             Effect::Begin { node, run } => self.start_agent(node, run),
             Effect::Spare { node } if operations.cancel(Purpose::Tie, node) => {
                 log(node, "tie ended: fencing operation cancelled")
@@ -174,44 +175,25 @@ impl Daemon {
         None
     }
 
-    /// Identifies the attempts of a method against one boot, if that is known to be running.
-    fn attempt(&self, node: NodeId, method: &str) -> Option<String> {
-        let (domain, version) = (self.node.domain(), self.settings.version);
-        let boot = domain.boot_of(node).filter(|_| domain.is_running(node))?;
-        Some(format!("{version} {node} {boot} {method:?}"))
-    }
-
-    pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId, first: u32) -> Course {
-        let mut course = self.settings.plan.course(purpose, node, first);
+    /// A node's methods, without those that its boot has refuted. A watchdog is always used, because
+    /// it cannot reset another machine.
+    pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId) -> Course {
+        let mut course = self.settings.plan.course(purpose, node);
         for level in &mut course.levels {
-            let attempt = self
-                .attempt(node, &level.name)
-                .filter(|_| level.watchdog.is_none());
-            if self
-                .node
-                .domain()
-                .is_suspended(self.now(), node, level.index)
-                || attempt.is_some_and(|it| self.unfinished.is_fatal(&it))
-            {
-                level.end = Err(SUSPENDED);
+            if level.watchdog.is_none() && self.node.domain().is_refuted(node, level.index) {
+                level.end = Err(REFUTED);
             }
         }
         course
     }
 
-    fn start_operation(
-        &mut self,
-        node: NodeId,
-        run: u64,
-        is_tie: bool,
-        (first, attempt): (u32, u32),
-    ) {
+    fn start_operation(&mut self, node: NodeId, run: u64, is_tie: bool, attempt: u32) {
         let purpose = if is_tie {
             Purpose::Tie
         } else {
             Purpose::Victim
         };
-        let mut course = self.usable_course(purpose, node, first);
+        let mut course = self.usable_course(purpose, node);
         if self.node.is_renamed(node) {
             // These are the previous machine's methods. The operation would keep them after a
             // reload, when the core no longer refuses its agents.

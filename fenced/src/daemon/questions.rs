@@ -11,6 +11,7 @@ use fenced_client::Past;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
 use fenced_client::PlannedStep;
+use fenced_client::SwitchedOff;
 use fenced_client::UNAGREED;
 use fenced_client::Wait;
 use fenced_client::Why;
@@ -20,7 +21,7 @@ use fenced_core::past::Entry;
 use watchdog_core::Terms;
 
 use super::Daemon;
-use super::outputs::SUSPENDED;
+use super::outputs::REFUTED;
 use crate::liveness::PROBE_LIMIT;
 use crate::report;
 
@@ -35,12 +36,23 @@ impl Daemon {
             .iter()
             .filter(|(node, _)| !self.settings.plan.can_fence(**node));
         status.unfenceable = unfenceable.map(|(_, name)| name.clone()).collect();
+        status.switched_off = self.switched_off();
         status.last_failed = self.journal.last_failed();
         if self.node.awaits_unfencing() && !status.last_failure.is_empty() {
             let text = "this node is not unfenced yet; see `fence_tool ls`";
             status.complaints.push(text.to_owned());
         }
         status
+    }
+
+    fn switched_off(&self) -> Vec<SwitchedOff> {
+        let all = self.node.switched_off();
+        all.map(|(switch, failure)| SwitchedOff {
+            name: self.settings.name_or_id(switch.node),
+            method: switch.method.clone(),
+            failure: failure.to_owned(),
+        })
+        .collect()
     }
 
     /// The steps of this daemon's operations against one node, or against all.
@@ -72,14 +84,13 @@ impl Daemon {
 
     /// The course of the next run against a node.
     fn course(&self, node: NodeId) -> Course {
-        let first = self.node.domain().next_method(node);
         let is_in_tie = self.node.domain().is_in_tie(node);
         let purpose = if is_in_tie {
             Purpose::Tie
         } else {
             Purpose::Victim
         };
-        self.usable_course(purpose, node, first)
+        self.usable_course(purpose, node)
     }
 
     /// `armed` has the watchdog terms of the node, if they are known.
@@ -174,7 +185,7 @@ impl Daemon {
     /// Names of the methods that the next run tries.
     fn tried(&self, node: NodeId) -> Vec<String> {
         let levels = self.course(node).levels.into_iter();
-        let levels = levels.filter(|level| matches!(level.end, Ok(_) | Err(SUSPENDED)));
+        let levels = levels.filter(|level| matches!(level.end, Ok(_) | Err(REFUTED)));
         levels.map(|level| level.name).collect()
     }
 
@@ -210,8 +221,8 @@ fn planned(level: &Level, is_armed: bool) -> PlannedMethod {
         device: step.call.device.clone(),
         agent: step.call.agent.clone(),
         action: step.action.name().to_owned(),
-        limit_ms: ms(step.call.timeout),
-        after: step.is_after,
+        limit_ms: ms(step.own_limit()),
+        after: step.role.is_after(),
     });
     PlannedMethod {
         name: level.name.clone(),

@@ -55,6 +55,7 @@ impl Daemon {
             }
             Report::Storage(node, request) => return self.handle_storage_request(node, request),
             Report::Refuted(node, method) => return Some(Input::Refuted(node, method)),
+            Report::Power(input) => return Some(Input::Power(input)),
             Report::Restored(number, result) => return Some(Input::Restored(number, result)),
             Report::Probed {
                 number,

@@ -55,6 +55,7 @@ async fn a_node_with_two_feeds_is_off_in_both_before_one_is_on_again() {
     lab.fail(2, &[1, 3], &[2]).await;
     lab.cmand.relay().await;
     lab.until(2, &[]).await;
+    until_written(&dir.join("agent.log"), "on e").await;
     let log = lab.asked();
     let planned = plan.methods[0].steps.iter();
     let planned = planned.map(|step| format!("{} {}\n", step.action, step.device));

@@ -9,6 +9,7 @@ mod cmand;
 mod disabled;
 mod lab;
 mod operator;
+mod power;
 mod process;
 mod questions;
 mod reload;

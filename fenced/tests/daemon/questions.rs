@@ -127,7 +127,7 @@ async fn a_test_gives_way_to_fencing() {
     lab.fail(2, &[1, 3], &[2]).await;
     let why = refused(&mut lab.client).await;
     assert!(why.contains("fencing another node"), "{why}");
-    until_written(&dir.join("agent.log"), "reboot").await;
+    until_written(&dir.join("agent.log"), "off").await;
     lab.ask(&Request::Test { node: N2 }).await;
     let why = refused(&mut lab.client).await;
     assert!(why.contains("fencing another node"), "{why}");

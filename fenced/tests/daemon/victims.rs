@@ -5,12 +5,19 @@ use cmand_client::Event;
 use cmand_client::NodeId;
 
 use crate::lab::Lab;
-use crate::lab::agent;
 use crate::lab::member;
 use crate::lab::place;
 use crate::lab::reconfigure;
 use crate::lab::subscribe;
-use crate::lab::until_written;
+
+/// `fence_tool fence`, which allows a refuted method again.
+fn fence_again(node: u32) -> fenced_client::Request {
+    fenced_client::Request::Fence {
+        node: NodeId(node),
+        boot_id: None,
+        reason: "the plug is repaired".to_owned(),
+    }
+}
 
 #[tokio::test]
 async fn a_failed_node_is_fenced_by_the_agent_and_then_only_called_safe() {
@@ -32,9 +39,10 @@ async fn a_node_that_lives_is_a_victim_still_whatever_its_agent_says() {
     let mut lab = Lab::begin(&dir).await;
     lab.cmand.let_live(1);
     lab.fail(2, &[1, 2], &[3]).await;
-    // The second run, after the pause, is the first that is believed.
-    let done = lab.cmand.relay().await;
-    assert!(done.contains(r#""done":{"node":3"#), "{done}");
+    lab.until_status("method power: skipped").await;
+    assert_eq!(lab.asked().matches("plug=n3").count(), 1);
+    lab.ask(&fence_again(3)).await;
+    while !lab.cmand.relay().await.contains(r#""done":{"node":3"#) {}
     let asked = lab.asked();
     assert_eq!(asked.matches("plug=n3").count(), 2, "{asked}");
     lab.until(2, &[]).await;
@@ -91,7 +99,9 @@ async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
     lab.until(2, &[2]).await;
     let told = lab.status().await;
     assert!(told.contains("false fencing success"), "{told}");
-    lab.cmand.relay().await;
+    lab.until_status("method power: skipped").await;
+    lab.ask(&fence_again(2)).await;
+    while !lab.cmand.relay().await.contains(r#""done":{"node":2"#) {}
     lab.until(2, &[]).await;
 }
 
@@ -130,6 +140,8 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         reason: "n2 is silent".into(),
     });
     lab.cmand.say(Event::Tie(Some(tie)));
+    lab.until_logged("still answers heartbeats").await;
+    lab.answer(fence_again(2)).await;
     let broken = async {
         loop {
             if let cmand_client::Request::TieBroken { tie, fencing } = lab.cmand.request().await {
@@ -219,43 +231,6 @@ async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
         !dir.join("fenced.tie").exists()
     })
     .await;
-}
-
-#[tokio::test]
-async fn a_method_that_this_node_has_twice_not_survived_is_suspended() {
-    let dir = place();
-    agent(&dir, "[ $# = 0 ] && exec tail -f /dev/null --pid $PPID");
-    let mut lab = Lab::begin(&dir).await;
-    let ask_for_reset = |lab: &Lab| {
-        let (quorate, reason) = (false, String::new());
-        lab.cmand.say(Event::Quorum { quorate, reason });
-        let (node, boot_id) = (NodeId(2), member(2).boot);
-        lab.cmand.say(Event::PeerExpelled { node, boot_id });
-    };
-    for recorded in ["power", "\n"] {
-        ask_for_reset(&lab);
-        until_written(&dir.join("fenced.unfinished"), recorded).await;
-        lab.restart(1).await;
-    }
-    ask_for_reset(&lab);
-    lab.until_status("method power: suspended").await;
-}
-
-#[tokio::test]
-async fn the_unfinished_attempts_that_release_0_4_0_stored_still_count() {
-    let dir = place();
-    let attempt = "0 2 00000000-0000-0000-0000-000000000002 \"power\"";
-    dir.write("fenced.unfinished", format!("{attempt}\n{attempt}"));
-    let lab = Lab::begin(&dir).await;
-    lab.cmand.say(Event::Quorum {
-        quorate: false,
-        reason: String::new(),
-    });
-    lab.cmand.say(Event::PeerExpelled {
-        node: NodeId(2),
-        boot_id: member(2).boot,
-    });
-    lab.until_status("method power: suspended").await;
 }
 
 #[tokio::test]

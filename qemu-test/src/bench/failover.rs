@@ -20,7 +20,6 @@ use crate::any_stack::AnyStack;
 use crate::cluster::Cluster;
 use crate::node::Running;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::stack::STEP_LIMIT;
@@ -156,7 +155,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         tokio::try_join!(seen, said(0, view), recovered, replayed, written)?;
     let events = cluster.power_log().events();
     let fenced = events.iter().find(|event| {
-        event.at >= cut && event.by.starts_with('n') && event.request.action == Action::Reboot
+        event.at >= cut && event.by.starts_with('n') && event.request.action.cuts_power()
     });
     let fenced = fenced
         .context("the victim was not fenced")?

@@ -14,7 +14,6 @@ use super::failover::VICTIM;
 use super::figure::Sheet;
 use super::sample::Size;
 use super::stacks::StackSample;
-use crate::power::Action;
 use crate::shared_fs::MOUNT;
 use crate::stack::Module;
 
@@ -68,7 +67,7 @@ pub(super) async fn survives(sample: &StackSample<'_>, length: Duration) -> Resu
 
     let events = cluster.power_log().events();
     let mut actions = events.iter().map(|event| event.request.action);
-    if actions.any(|action| action == Action::Reboot) {
+    if actions.any(|action| action.cuts_power()) {
         return Ok(false);
     }
     let write = format!("echo alive | dd of={MOUNT}/load.n1 conv=notrunc,fsync");

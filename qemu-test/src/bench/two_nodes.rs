@@ -13,7 +13,6 @@ use super::figure::Of;
 use super::stacks::StackSample;
 use crate::distribution::Distribution;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::stack::BIN;
@@ -62,7 +61,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>, victim: u32) -> Result
     let events = cluster.power_log().events();
     let fenced = events
         .iter()
-        .find(|event| event.at >= cut && event.request.action == Action::Reboot);
+        .find(|event| event.at >= cut && event.request.action.cuts_power());
     let fenced = fenced.context("the victim was not fenced")?.at - cut;
     ensure!(
         fenced < written,

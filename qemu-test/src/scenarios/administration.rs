@@ -14,7 +14,6 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::pacemaker::poll;
 use crate::pacemaker::spec;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -195,7 +194,7 @@ impl<'a> Step<'a> {
             }
         }
         let events = cluster.power_log().events().into_iter();
-        let resets = events.filter(|it| matches!(it.request.action, Action::Reboot | Action::Off));
+        let resets = events.filter(|it| it.request.action.cuts_power());
         let resets = resets.count();
         ensure!(resets == self.resets, "there were {resets} resets");
         Ok(())

@@ -187,6 +187,8 @@ impl Lab {
         let log = self.fence(2).await?;
         ensure!(log.contains("still answers heartbeats"), "{log}");
         ensure!(log.contains("method=feeds"), "{log}");
+        let is_on = "grep 'feeds on n2b' /lab/asked";
+        self.node.wait_for_sh(is_on, STEP_LIMIT).await?;
         let asked = self.node.read_text("/lab/asked").await?;
         let asked = asked.lines().filter_map(|line| line.strip_prefix("feeds "));
         let asked: Vec<&str> = asked.filter(|line| line.contains("n2")).collect();
@@ -235,7 +237,7 @@ impl Lab {
         next.wait_for_line_after(since, STEP_LIMIT, cleared).await?;
         let asked = self.node.read_text("/lab/asked").await?;
         let last = asked.lines().next_back();
-        ensure!(last == Some("prompt reboot n3"), "{last:?}");
+        ensure!(last == Some("prompt off n3"), "{last:?}");
         Ok(())
     }
 }

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -162,7 +161,7 @@ fn resets_of_victim(cluster: &Cluster) -> usize {
     let events = cluster.power_log().events();
     let resets = events
         .iter()
-        .filter(|event| event.request.action == Action::Reboot && event.reply.ok)
+        .filter(|event| event.request.action.cuts_power() && event.reply.ok)
         .filter(|event| event.request.plug.as_deref() == Some("n3"));
     resets.count()
 }

@@ -112,6 +112,7 @@ async fn fence(cluster: &Cluster, stack: &Stack) -> Result<()> {
     fenced
         .wait_for_line_after(since, 2 * STEP_LIMIT, cleared)
         .await?;
+    cluster.node(VICTIM).wait_until_up().await?;
     let events = cluster.power_log().events();
     let pressed = events[before..].iter();
     let pressed = pressed.filter(|event| event.request.action != Action::Status);

@@ -10,7 +10,6 @@ use anyhow::ensure;
 
 use super::lock_client::Client;
 use crate::cluster::Cluster;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -108,7 +107,7 @@ async fn race(cluster: &Cluster, stack: &Stack, winner: u32) -> Result<()> {
     let events = cluster.power_log().events();
     let resets = events[before..].iter();
     let resets: Vec<_> = resets
-        .filter(|event| event.request.action != Action::Status)
+        .filter(|event| event.request.action.cuts_power())
         .map(|event| (event.by.clone(), event.request.plug.clone()))
         .collect();
     let wanted = (format!("n{winner}"), Some(format!("n{loser}")));

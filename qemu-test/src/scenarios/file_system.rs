@@ -38,7 +38,6 @@ use crate::distribution::Distribution;
 use crate::node::Node;
 use crate::node::Running;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -533,7 +532,7 @@ impl Mounted {
         let events = self.cluster.power_log().events();
         let resets = events.iter().filter(|event| {
             let is_of_a_node = event.by.starts_with('n');
-            is_of_a_node && event.request.action == Action::Reboot && event.reply.ok
+            is_of_a_node && event.request.action.cuts_power() && event.reply.ok
         });
         resets.count()
     }

@@ -13,7 +13,6 @@ use nix::sys::signal::Signal;
 
 use crate::cluster::Cluster;
 use crate::node::Running;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -72,7 +71,7 @@ fn resets(cluster: &Cluster, id: u32) -> usize {
     let events = cluster.power_log().events();
     let resets = events
         .iter()
-        .filter(|event| event.request.action == Action::Reboot && event.reply.ok);
+        .filter(|event| event.request.action.cuts_power() && event.reply.ok);
     let name = format!("n{id}");
     resets
         .filter(|event| event.request.plug.as_deref() == Some(&name))

@@ -12,7 +12,6 @@ use super::walkthrough;
 use super::walkthrough::sh;
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::shared_fs::DISK;
 use crate::shared_fs::DISK_MIB;
@@ -132,7 +131,7 @@ pub(super) async fn share(nodes: &[&Node]) -> Result<()> {
 
 pub(super) fn check_resets(cluster: &Cluster, expected: &[&str]) -> Result<()> {
     let events = cluster.power_log().events().into_iter();
-    let resets = events.filter(|it| matches!(it.request.action, Action::Reboot | Action::Off));
+    let resets = events.filter(|it| it.request.action.cuts_power());
     let resets = Vec::from_iter(resets.filter_map(|it| it.request.plug));
     ensure!(
         resets == expected,

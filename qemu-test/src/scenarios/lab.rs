@@ -22,12 +22,7 @@ use crate::stack::STEP_LIMIT;
 const FILES: [(&str, &str); 3] = [
     ("/lab/off", include_str!("agents/off.sh")),
     ("/lab/start", include_str!("agents/start.sh")),
-    (
-        "/lab/sure",
-        "#!/bin/sh\ncase \"$*\" in *metadata*) exec cat /lab/metadata.xml;; esac\n\
-         test ! -e /lab/broken || { rm /lab/broken; exit 1; }\n\
-         exec /lab/off $(sed -n 's/^plug=//p')\n",
-    ),
+    ("/lab/sure", include_str!("agents/sure.sh")),
 ];
 
 const METADATA: &str = r#"<?xml version="1.0" ?>
@@ -147,13 +142,17 @@ impl Lab {
         serde_json::from_str(&text).with_context(|| format!("{name} {words}: {text}"))
     }
 
-    /// Has a machine fenced, waits until everybody believes it, and boots it again. Returns the
-    /// master's log.
+    /// Has n2 or n3 fenced, waits until everybody believes it, and boots it again. Returns the
+    /// master's log, and then that of its deputy.
     pub(super) async fn fence(&mut self, id: u32) -> Result<String> {
         let since = self.daemon(1, "fenced")?.position();
+        let deputy = self.daemon(if id == 2 { 3 } else { 2 }, "fenced")?.clone();
+        let deputy_since = deputy.position();
         self.tool("fence_tool", &format!("fence {id} --yes"))
             .await?;
-        self.comes_back(id, since).await
+        let master_log = self.comes_back(id, since).await?;
+        let deputy_log = deputy.lines().split_off(deputy_since).join("\n");
+        Ok(format!("{master_log}\n{deputy_log}"))
     }
 
     /// Waits until everybody believes that a machine was fenced, and boots it again. Returns the

@@ -14,7 +14,6 @@ use anyhow::ensure;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -249,12 +248,9 @@ async fn check_timeline(stack: &Stack, survivors: Module) -> Result<()> {
 /// n1 reset n2, once, and nobody else was touched.
 fn check_fencing(cluster: &Cluster) -> Result<()> {
     let events = cluster.power_log().events();
-    let acts = events.iter().filter(|event| {
-        matches!(
-            event.request.action,
-            Action::Reboot | Action::Off | Action::On
-        )
-    });
+    let acts = events
+        .iter()
+        .filter(|event| event.request.action.cuts_power());
     let acts: Vec<_> = acts.collect();
     ensure!(
         matches!(acts[..], [event] if event.by == "n1"

@@ -14,7 +14,6 @@ use crate::cluster::Cluster;
 use crate::distribution::Distribution;
 use crate::node::Node;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -126,7 +125,7 @@ async fn dies_in_a_resync(cluster: &Cluster) -> Result<String> {
     let events = cluster.power_log().events();
     let resets = events
         .iter()
-        .filter(|event| event.request.action == Action::Reboot);
+        .filter(|event| event.request.action.cuts_power());
     ensure!(resets.count() == 1, "fenced exactly once: {events:?}");
     step(second, "touch /tmp/end").await?;
     ensure!(

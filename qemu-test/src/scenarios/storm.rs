@@ -26,7 +26,6 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::Running;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -248,7 +247,7 @@ impl Storm {
         let name = self.cluster.node(id).name().to_owned();
         let events = self.cluster.power_log().events();
         let resets = events.iter().filter(|event| {
-            event.request.action == Action::Reboot
+            event.request.action.cuts_power()
                 && event.request.plug.as_ref() == Some(&name)
                 && event.reply.ok
         });

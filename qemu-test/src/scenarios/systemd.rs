@@ -17,7 +17,6 @@ use super::lock_client::Client;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::program_of;
-use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -321,7 +320,7 @@ fn resets(cluster: &Cluster) -> usize {
     let events = cluster.power_log().events();
     events
         .iter()
-        .filter(|event| event.request.action == Action::Reboot)
+        .filter(|event| event.request.action.cuts_power())
         .count()
 }
 

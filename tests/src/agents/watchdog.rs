@@ -72,7 +72,7 @@ impl Agents {
             {
                 crate::san::exclude(&mut cluster.env, node, process, victim, run);
             } else {
-                self.start_operation(cluster, node, victim.0, run);
+                self.start_operation(cluster, node, victim.0, run)?;
             }
         } else if let Effect::Spare { node } | Effect::Cleared { node, .. } = *effect {
             end(node, matches!(effect, Effect::Spare { .. }));
@@ -82,14 +82,27 @@ impl Agents {
         Ok(())
     }
 
-    pub(crate) fn excluded(&self, cluster: &mut Cluster, node: u32, process: u64, run: u64) {
-        if let Some(operation) = self.operations[&process].get(&run) {
-            self.start_operation(cluster, node, operation.victim.0, run);
+    pub(crate) fn excluded(
+        &self,
+        cluster: &mut Cluster,
+        node: u32,
+        process: u64,
+        run: u64,
+    ) -> Result<(), Violation> {
+        match self.operations[&process].get(&run) {
+            Some(operation) => self.start_operation(cluster, node, operation.victim.0, run),
+            None => Ok(()),
         }
     }
 
     /// Starts an announced operation. Some use a power method, and some wait for one to fail.
-    fn start_operation(&self, cluster: &mut Cluster, node: u32, victim: u32, run: u64) {
+    fn start_operation(
+        &self,
+        cluster: &mut Cluster,
+        node: u32,
+        victim: u32,
+        run: u64,
+    ) -> Result<(), Violation> {
         if !cluster.env.plan.fencing.has_watchdog
             || !cluster.env.healed && !cluster.env.is_drilling && cluster.env.random.percent(15)
         {
@@ -97,6 +110,7 @@ impl Agents {
         }
         let delay_ms = cluster.env.random.pick(&[0, 0, 0, 3_000]).unwrap_or(0);
         schedule_step(cluster, node, run, delay_ms, Step::FIRST);
+        Ok(())
     }
 
     pub(crate) fn fence_step(
@@ -149,19 +163,16 @@ impl Agents {
                 {
                     None if cluster.env.healed && cluster.env.plan.has(Feature::PillCopies) => {
                         // A copy stays a copy, so only an operator can help.
-                        self.run_agent(cluster, node, victim, run);
-                        return Ok(());
+                        return self.run_agent(cluster, node, victim, run);
                     }
                     // A node that has booted without a watchdog has other methods.
                     None if cluster.env.healed && cluster.watchdogs.nodes[node].terms.is_none() => {
-                        self.run_agent(cluster, node, victim, run);
-                        return Ok(());
+                        return self.run_agent(cluster, node, victim, run);
                     }
                     // The slots of release 0.2.0 do not show that the claimed boot has ended, and a
                     // node without history cannot end a tie by joining.
                     None if cluster.env.healed && has_lost_state(cluster, victim, &claim) => {
-                        self.run_agent(cluster, node, victim, run);
-                        return Ok(());
+                        return self.run_agent(cluster, node, victim, run);
                     }
                     None if !is_unchecked => {
                         return cluster.fenceds.agent_says(
@@ -186,8 +197,7 @@ impl Agents {
             }
             Step::Done(Err(Failure::Unarmed)) if cluster.env.healed => {
                 // The agent stands in for an operator who resets the node and acknowledges that.
-                self.run_agent(cluster, node, victim, run);
-                return Ok(());
+                return self.run_agent(cluster, node, victim, run);
             }
             Step::Done(result) => {
                 let success = result.ok().map(|()| Success {

@@ -86,7 +86,7 @@ impl Cluster {
             return self.env.after(1_000, Event::Boot { node });
         }
         let machine = &mut self.env.machines[node];
-        if machine.up {
+        if machine.up || machine.is_switched_off {
             return;
         }
         let boot = machine.boot + 1;

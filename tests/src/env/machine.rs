@@ -2,6 +2,7 @@
 //! A machine: its power, clock and disk.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use cmand_core::seal::Secret;
 use cmand_core::{BootId, Instant};
@@ -88,10 +89,12 @@ pub(crate) enum Lie {
     Believed,
 }
 
-/// One machine. Only its clock rate, disk and `is_watched` outlast a boot.
+/// One machine. Only its clock rate, disk, outlet and `is_watched` outlast a boot.
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) up: bool,
+    /// A fence device has switched it off, so it cannot boot.
+    pub(crate) is_switched_off: bool,
     /// The number of its boot, from 1.
     pub(crate) boot: u32,
     /// The rate of its clock and its watchdog, in percent.
@@ -106,6 +109,8 @@ pub(crate) struct Machine {
     /// An orderly shutdown has begun.
     pub(crate) is_stopping: bool,
     pub(crate) lie: Lie,
+    /// The jobs of its fenced that switch a machine on, by process and number.
+    pub(crate) power_jobs: BTreeSet<(u64, u64)>,
     /// The machine that its fence device switches instead; 0 is an empty outlet.
     pub(crate) wrong_plug: Option<u32>,
     /// How often another machine's plug has reset it.
@@ -146,6 +151,7 @@ impl Machine {
             rate,
             mut disk,
             is_watched,
+            is_switched_off,
             ..
         } = std::mem::take(self);
         // These files are in /run.
@@ -157,6 +163,7 @@ impl Machine {
             rate,
             disk,
             is_watched,
+            is_switched_off,
             ..Self::default()
         };
     }

@@ -163,6 +163,7 @@ pub(crate) mod tests {
             devices: vec![device("pdu", 60, true), device("san", 0, false)],
             complaints: Vec::new(),
             unfenceable: Vec::new(),
+            switched_off: Vec::new(),
             last_failed: None,
         }
     }

@@ -30,17 +30,20 @@ fn metadata(agent: &str) -> Metadata {
         "fence_mpath" => (optional("plug key"), "on off"),
         "fence_bmc" => {
             let parameters = optional("plug port_as_ip lanplus username") + COMMON;
-            (parameters, "on off reboot")
+            (parameters, "on off reboot status")
         }
-        "fence_pve" => (optional("plug nodename pve_node_auto"), "on off reboot"),
+        "fence_pve" => (
+            optional("plug nodename pve_node_auto"),
+            "on off reboot status",
+        ),
         "fence_rcd_serial" => (String::new(), "reboot"),
-        "fence_by_name" => (optional("nodename plug"), "on off reboot"),
+        "fence_by_name" => (optional("nodename plug"), "on off reboot status"),
         "fence_azure_arm" => {
             let slow = "<parameter name='power_timeout'><content default='150'/></parameter>";
             let parameters = PLUG.to_owned() + slow + &optional("network_fencing");
-            (parameters, "on off reboot")
+            (parameters, "on off reboot status")
         }
-        _ => (PLUG.to_owned() + COMMON, "on off reboot"),
+        _ => (PLUG.to_owned() + COMMON, "on off reboot status"),
     };
     let actions = actions
         .split(' ')
@@ -167,7 +170,7 @@ fn two_nodes_must_differ_in_an_option_that_selects_the_machine() {
     Cluster::of("fence_bmc", "", ["ip = 'a'", "ipaddr = 'b'"]).is_good();
     Cluster::of("fence_pdu", "plug = 1", ["ip = 'a'", "ip = 'b'"]).is_good();
     Cluster::of("fence_by_name", "", ["", ""]).is_good();
-    Cluster::of("fence_rcd_serial", "", ["", ""]).is_good();
+    Cluster::of("fence_rcd_serial", "", ["", ""]).has(Warning, "believed without a status");
 }
 
 #[test]

@@ -53,6 +53,11 @@ pub struct Config {
 }
 
 impl Config {
+    pub(super) fn share_a_device(&self, one: NodeId, other: NodeId) -> bool {
+        let both = self.devices.get(&one).zip(self.devices.get(&other));
+        both.is_some_and(|(ours, theirs)| !ours.is_disjoint(theirs))
+    }
+
     /// Whether startup fencing skips this node.
     pub(super) fn trusts_unseen(&self, node: NodeId) -> bool {
         self.clean_start || self.undefined.contains(&node)

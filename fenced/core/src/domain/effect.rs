@@ -31,8 +31,6 @@ pub enum Effect {
         run: u64,
         /// The number of the attempt, from 1.
         attempt: u32,
-        /// The index of the method to try first; those before it come last.
-        first: u32,
         /// Whether to log it in full.
         verbose: bool,
         /// It needs no quorum, because it decides a tie or resets an expelled node. Only power
@@ -151,13 +149,12 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub(super) fn fence(node: NodeId, run: u64, attempt: u32, first: u32, is_tie: bool) -> Self {
+    pub(super) fn fence(node: NodeId, run: u64, attempt: u32, is_tie: bool) -> Self {
         let verbose = attempt <= LOG_FULL || attempt.is_multiple_of(LOG_EVERY);
         Self::Fence {
             node,
             run,
             attempt,
-            first,
             verbose,
             is_tie,
         }

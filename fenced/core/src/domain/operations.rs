@@ -6,6 +6,9 @@
 //! announcement is delivered, so a daemon that was paused has first read what the others did.
 //! Another daemon takes over after that timeout, and names the operation that it replaces. Of two
 //! that do so at once, the total order picks one.
+//!
+//! A failure may be the fault of the node that ran the operation, for example if it has lost its
+//! paths to the storage. So each other daemon then gets one attempt without a wait.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -31,10 +34,6 @@ use crate::wire::Message;
 /// The most victims that are fenced at once. A stock agent needs 30 MB, and this daemon must not
 /// run out of memory when most of a large cluster has failed.
 pub(super) const PARALLEL_LIMIT: usize = 8;
-
-/// The shortest interval between operations against a boot that keeps running, so that an agent
-/// that always reports false success does not occupy the domain.
-pub const RETURN_MS: u64 = 60_000;
 
 /// The bits of an operation's number that count within one incarnation of the daemon.
 const RUN_BITS: u32 = 20;
@@ -62,6 +61,8 @@ struct Running {
     boot: Option<BootId>,
     /// An agent may be running: its announcement is delivered, and it has not succeeded.
     is_acting: bool,
+    /// Only the delivery of its result is missing.
+    has_succeeded: bool,
 }
 
 #[derive(Debug)]
@@ -71,17 +72,26 @@ struct Target {
     running: Option<Running>,
     /// The end of the pause after a failure.
     retry_at: Instant,
-    /// The timeout of the announced operation, on whichever node it runs.
-    claimed_until: Option<Instant>,
+    /// The daemons whose operations against it have failed.
+    failed: BTreeSet<NodeId>,
+}
+
+impl Target {
+    /// How many daemons go before this one; `None` if it is not in the line of succession.
+    fn rank(&self, group: &Membership) -> Option<u64> {
+        let own = group.config.node;
+        let has_tried = self.failed.contains(&own);
+        let position = group
+            .succession()
+            .filter(|daemon| has_tried || !self.failed.contains(daemon))
+            .position(|daemon| daemon == own)?;
+        Some(position as u64)
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Operations {
     targets: BTreeMap<NodeId, Target>,
-    /// The boots that kept running after their fencing, and when the next operation was due.
-    refuted: BTreeMap<NodeId, (BootId, Instant)>,
-    /// The nodes that rejoined during an operation: its timeout, and how long they had taken.
-    outrun: BTreeMap<NodeId, (Instant, u64)>,
     pub(super) last_number: u64,
 }
 
@@ -121,15 +131,6 @@ impl Operations {
             Reason::Unseen => config.post_join_delay_ms,
             Reason::Failed | Reason::Accused(_) => config.post_fail_delay_ms,
         });
-        // A cancelled operation may have reset the node after all. Another one would again be too
-        // late, and so on for ever. The node gets the time to rejoin instead.
-        let outrun = self
-            .outrun
-            .remove(&node)
-            .filter(|_| *reason == Reason::Failed);
-        let due = outrun.map_or(due, |(until, took_ms)| {
-            due.max(until.min(now.after(2 * took_ms)))
-        });
         let known = self.targets.entry(node);
         known
             .and_modify(|it| it.effort = Effort::new(it.effort.since, due))
@@ -137,17 +138,12 @@ impl Operations {
                 effort: Effort::new(now, due),
                 running: None,
                 retry_at: now,
-                claimed_until: None,
+                failed: BTreeSet::new(),
             });
     }
 
-    pub(super) fn remove(&mut self, now: Instant, node: NodeId, how: How) {
-        if let Some(target) = self.targets.remove(&node)
-            && let Some(until) = target.claimed_until.filter(|_| how == How::Member)
-        {
-            self.outrun
-                .insert(node, (until, now.since(target.effort.since)));
-        }
+    pub(super) fn remove(&mut self, node: NodeId) {
+        self.targets.remove(&node);
     }
 
     pub(super) fn clear(&mut self) {
@@ -167,15 +163,6 @@ impl Operations {
         }
     }
 
-    pub(super) fn note_refuted(&mut self, now: Instant, node: NodeId, boot: BootId) {
-        let before = self.refuted.get(&node).filter(|it| it.0 == boot);
-        let due = before.map_or(now, |(_, due)| now.max(due.after(RETURN_MS)));
-        self.refuted.insert(node, (boot, due));
-        if let Some(Target { effort, .. }) = self.targets.get_mut(&node) {
-            effort.not_before = effort.not_before.max(due);
-        }
-    }
-
     pub(super) fn timed_wait(&self, group: &Membership, node: NodeId) -> Option<(Wait, Instant)> {
         let target = self.targets.get(&node).filter(|_| group.may_fence())?;
         Some(match group.replica().claims().get(&node) {
@@ -188,27 +175,36 @@ impl Operations {
     /// hang, so each one waits `deputy_ms` for each of its predecessors.
     pub(super) fn ready(&self, group: &Membership) -> impl Iterator<Item = (NodeId, Instant)> {
         let config = &group.config;
-        let rank = group.succession().position(|node| node == config.node);
-        let rank = rank.filter(|_| group.may_fence() && self.active().count() < PARALLEL_LIMIT);
+        let may_start = group.may_fence() && self.active().count() < PARALLEL_LIMIT;
         self.targets.iter().filter_map(move |(&node, target)| {
-            let (claim, due) = (
-                group.replica().claims().get(&node),
-                target.effort.not_before,
-            );
-            let due = claim.map_or(due, |claim| claim.until.max(due));
-            let due = due.after(config.deputy_ms.saturating_mul(rank? as u64));
-            (node != config.node && self.is_free(config, node))
-                .then_some((node, due.max(target.retry_at)))
+            if !may_start || node == config.node || !self.is_free(config, node) {
+                return None;
+            }
+            let mut due = target.effort.not_before;
+            if let Some(claim) = group.replica().claims().get(&node) {
+                due = due.max(claim.until);
+            }
+            due = due.after(config.deputy_ms.saturating_mul(target.rank(group)?));
+            Some((node, due.max(target.retry_at)))
         })
     }
 
     /// Whether no local operation uses this node or one of its devices.
     fn is_free(&self, config: &Config, node: NodeId) -> bool {
-        let shares = |other| {
-            let both = config.devices.get(&node).zip(config.devices.get(&other));
-            both.is_some_and(|(ours, theirs)| !ours.is_disjoint(theirs))
-        };
-        self.active().all(|other| other != node && !shares(other))
+        self.active()
+            .all(|other| other != node && !config.share_a_device(node, other))
+    }
+
+    /// Whether another victim on one of this node's devices is being fenced, or awaits its first
+    /// attempt. One whose attempts keep failing leaves the device free in between.
+    pub(super) fn needs_device_of(&self, group: &Membership, node: NodeId) -> bool {
+        self.targets.iter().any(|(&other, target)| {
+            let awaits_attempt = group.is_quorate && target.failed.is_empty();
+            other != node
+                && other != group.config.node
+                && group.config.share_a_device(node, other)
+                && (awaits_attempt || self.is_acting(other))
+        })
     }
 
     /// The due victim with the fewest attempts, so that a failing agent starves no other victim.
@@ -246,6 +242,7 @@ impl Operations {
             incarnation: victim.incarnation,
             boot: victim.boot_id,
             is_acting: false,
+            has_succeeded: false,
         });
         target.effort.attempts = target.effort.attempts.saturating_add(1);
         fx.push(Effect::Changed);
@@ -254,14 +251,7 @@ impl Operations {
         {
             return fx.push(done(node, victim, record));
         }
-        let first = replica.first_method(node, victim.boot_id);
-        fx.push(Effect::fence(
-            node,
-            number,
-            target.effort.attempts,
-            first,
-            false,
-        ));
+        fx.push(Effect::fence(node, number, target.effort.attempts, false));
     }
 
     /// Announces the next agent of an operation, unless another daemon has taken over.
@@ -306,6 +296,14 @@ impl Operations {
         }
     }
 
+    /// Cancels this daemon's operation against a node, unless that has already succeeded.
+    pub(super) fn abandon_own(&mut self, group: &Membership, node: NodeId, fx: &mut Vec<Effect>) {
+        let running = self.targets.get(&node).and_then(|target| target.running);
+        if let Some(running) = running.filter(|running| !running.has_succeeded) {
+            self.abandon(group, node, own_id(group, running.number), fx);
+        }
+    }
+
     /// Handles a result that a view has overtaken. It holds for the incarnation that it ended.
     pub(super) fn resend(
         &mut self,
@@ -337,13 +335,7 @@ impl Operations {
         step: String,
         fx: &mut Vec<Effect>,
     ) {
-        if let Some(Target {
-            effort,
-            claimed_until,
-            ..
-        }) = self.targets.get_mut(&node)
-        {
-            *claimed_until = group.replica().claims().get(&node).map(|it| it.until);
+        if let Some(Target { effort, .. }) = self.targets.get_mut(&node) {
             let step = effort::cut(step);
             (effort.by, effort.doing) = (Some(run.by), step.clone());
             fx.push(Effect::Announced { node, run, step });
@@ -367,7 +359,8 @@ impl Operations {
         error: String,
         fx: &mut Vec<Effect>,
     ) {
-        if let Some(Target { effort, .. }) = self.targets.get_mut(&node) {
+        if let Some(Target { effort, failed, .. }) = self.targets.get_mut(&node) {
+            failed.insert(run.by);
             let error = effort::cut(error);
             (effort.by, effort.failure) = (Some(run.by), error.clone());
             fx.push(Effect::Failed { node, run, error });
@@ -375,10 +368,9 @@ impl Operations {
     }
 
     pub(super) fn note_released(&mut self, node: NodeId) {
-        self.targets.entry(node).and_modify(|it| {
-            it.effort.doing.clear();
-            it.claimed_until = None;
-        });
+        if let Some(target) = self.targets.get_mut(&node) {
+            target.effort.doing.clear();
+        }
     }
 
     /// Reports the end of a local operation, if it was announced or has a new error.
@@ -398,6 +390,7 @@ impl Operations {
                 run,
                 why,
                 suspended: BTreeSet::new(),
+                boot_id: None,
             }));
         }
     }
@@ -428,6 +421,7 @@ impl Operations {
             && is_ended
         {
             running.is_acting = false;
+            running.has_succeeded = true;
             let record = Record {
                 ended: member.map(|it| it.incarnation).or(victim.incarnation),
                 boot_id: victim.boot_id,
@@ -441,7 +435,9 @@ impl Operations {
         }
         self.forget(node);
         if result.is_err() {
-            self.targets.get_mut(&node)?.retry_at = now.after(RETRY_DELAY_MS);
+            let target = self.targets.get_mut(&node)?;
+            target.retry_at = now.after(RETRY_DELAY_MS);
+            target.failed.insert(group.config.node);
         }
         self.release(group, node, run, result.err().unwrap_or_default(), fx);
         None

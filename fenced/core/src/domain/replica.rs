@@ -48,8 +48,8 @@ pub(super) enum Applied {
     /// The whole state was replaced.
     Replaced,
     Accused(NodeId, Reason),
-    /// The victim's boot had been reported as fenced.
-    Refuted(NodeId, BootId),
+    /// The victim's boot had been reported as fenced, by this record.
+    Refuted(NodeId, Record),
     /// The victim comes from a saved state, and may be about to join.
     Recalled(NodeId),
     /// The node was fenced in the view with this number.
@@ -195,12 +195,6 @@ impl Replica {
     pub(super) fn record_of(&self, node: NodeId, boot: Option<BootId>) -> Option<&Record> {
         let record = self.history.get(&node);
         record.filter(|record| boot.is_some() && record.boot_id == boot)
-    }
-
-    /// The method to try first against a boot: the one after any that reported a false success.
-    pub(super) fn first_method(&self, node: NodeId, boot: Option<BootId>) -> u32 {
-        let failed = self.record_of(node, boot).and_then(|record| record.method);
-        failed.map_or(0, |method| method.saturating_add(1))
     }
 
     fn accuse(&mut self, cx: &mut Context, node: NodeId, victim: Victim) {

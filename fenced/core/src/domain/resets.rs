@@ -9,13 +9,15 @@ use std::collections::BTreeMap;
 use super::effect::Effect;
 use super::membership::Membership;
 use super::operations::Operations;
-use super::operations::RETURN_MS;
 use super::tie::Race;
 use super::tie::TieWait;
 use crate::BootId;
 use crate::Instant;
 use crate::NodeId;
 use crate::turns::RETRY_DELAY_MS;
+
+/// For this long after a successful reset, another request from the same boot is taken to be late.
+pub(super) const LATE_REQUEST_MS: u64 = 60_000;
 
 #[derive(Debug)]
 struct Reset {
@@ -64,7 +66,7 @@ impl Resets {
             before.map_or(1, |it| it.attempts.saturating_add(1)),
         );
         fx.extend((attempts == 1).then_some(Effect::ResetRequested { node }));
-        fx.push(Effect::fence(node, run, attempts, 0, true));
+        fx.push(Effect::fence(node, run, attempts, true));
         self.0.insert(
             node,
             Reset {
@@ -82,7 +84,11 @@ impl Resets {
             return false;
         };
         reset.run = None;
-        reset.not_before = now.after(if is_ok { RETURN_MS } else { RETRY_DELAY_MS });
+        reset.not_before = now.after(if is_ok {
+            LATE_REQUEST_MS
+        } else {
+            RETRY_DELAY_MS
+        });
         true
     }
 

@@ -10,6 +10,7 @@ use crate::BootId;
 use crate::Instant;
 use crate::NodeId;
 use crate::past::Entry;
+use crate::power::Activity;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
 use crate::victim::CutOff;
@@ -214,27 +215,26 @@ impl Domain {
         self.operations.timed_wait(&self.group, node)
     }
 
-    /// The method to try first against a node.
+    /// Whether the boot that is to be fenced has survived this method before.
     #[must_use]
-    pub fn next_method(&self, node: NodeId) -> u32 {
-        self.group.replica().first_method(node, self.boot_of(node))
+    pub fn is_refuted(&self, node: NodeId, method: u32) -> bool {
+        self.refuted.contains(node, self.boot_of(node), method)
     }
 
-    /// Whether a node's method must not run, because it seems to switch another node.
-    #[must_use]
-    pub fn is_suspended(&self, now: Instant, node: NodeId, method: u32) -> bool {
-        let has_third = self
-            .cluster_members()
-            .any(|it| it != node && it != self.group.config.node);
-        let lacks_member = has_third && !self.group.is_quorate && !self.is_in_tie(node);
-        self.miswired.is_suspended(now, node, method, lacks_member)
+    pub(crate) fn activity(&self, node: NodeId) -> Activity {
+        Activity {
+            is_being_fenced: self.is_being_fenced(node),
+            is_device_needed: self.operations.needs_device_of(&self.group, node),
+        }
     }
 
-    /// Whether a node that is being fenced has asked for that itself, or is still a member.
-    #[must_use]
-    pub fn is_running(&self, node: NodeId) -> bool {
-        self.resets.running(node).is_some()
-            || self.group.member(node).is_some() && !self.is_in_tie(node)
+    pub(super) fn is_being_fenced(&self, node: NodeId) -> bool {
+        let has_agent = self.operations.is_acting(node) || self.resets.running(node).is_some();
+        let is_pending_victim = self.group.is_quorate && self.victim(node).is_some();
+        let is_in_race = self
+            .tie()
+            .is_some_and(|(peer, wait)| peer == node && wait != TieWait::Operator);
+        has_agent || is_pending_victim || is_in_race
     }
 
     /// The boot that an agent must end: that of an expelled node, the peer in a tie, or a victim.

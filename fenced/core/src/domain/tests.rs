@@ -9,6 +9,7 @@ use crate::run::Run;
 use crate::run::RunId;
 use crate::turns::TieTimes;
 use crate::victim::CutOff;
+use crate::victim::How;
 use crate::victim::Place;
 use crate::victim::Record;
 use crate::victim::Victim;
@@ -25,11 +26,11 @@ use crate::victim::Success;
 mod commands;
 mod ensure;
 mod heard;
-mod miswired;
 mod nonsense;
 mod parallel;
 mod past;
 mod recall;
+mod refuted;
 mod revived;
 mod runs;
 mod versions;
@@ -74,8 +75,6 @@ struct Bus {
     gave_up: Vec<NodeId>,
     /// Pairs of a reporting node and the node whose boot had not ended.
     returned: Vec<(NodeId, NodeId)>,
-    /// The method that comes first in the last run.
-    first: u32,
     /// The result of successful runs.
     success: Success,
     /// Agents that may start: (by, victim).
@@ -116,7 +115,6 @@ impl Bus {
             limits: LIMITS,
             gave_up: Vec::new(),
             returned: Vec::new(),
-            first: 0,
             success: Success {
                 method: 0,
                 cut_off: None,
@@ -183,12 +181,8 @@ impl Bus {
                 Effect::Send(message) => self.pending.push_back((node, message)),
                 Effect::Returned { node: other, .. } => self.returned.push((node, other)),
                 Effect::Fence {
-                    node: victim,
-                    run,
-                    first,
-                    ..
+                    node: victim, run, ..
                 } => {
-                    self.first = first;
                     self.runs.insert((node, victim), run);
                     self.fenced.push((node, victim));
                 }

@@ -248,8 +248,7 @@ impl Race {
         let (node, run) = (open.tie.node, operations.next_number());
         open.stage = Stage::Running { run };
         open.attempts = open.attempts.saturating_add(1);
-        let first = group.replica().first_method(node, open.tie.boot_id);
-        fx.push(Effect::fence(node, run, open.attempts, first, true));
+        fx.push(Effect::fence(node, run, open.attempts, true));
         fx.push(Effect::Changed);
     }
 

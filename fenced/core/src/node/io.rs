@@ -15,6 +15,7 @@ use crate::domain::Effect;
 use crate::domain::State;
 use crate::domain::commands;
 use crate::domain::ensure;
+use crate::power;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
 use crate::victim::Success;
@@ -45,6 +46,8 @@ pub struct Stored {
     pub unfencing: Option<Digest>,
     /// From [`storage_core::Output::Save`].
     pub luns: BTreeSet<String>,
+    /// From [`power::Output::Save`].
+    pub owed: Vec<power::Owed>,
 }
 
 /// The receiver of a reply.
@@ -117,6 +120,8 @@ pub enum Input {
     ConfigPrepared(Box<Settings>),
     /// A result or a request that concerns shared storage.
     Storage(storage_core::Input),
+    /// The progress of an agent that switches power.
+    Power(power::Input),
 }
 
 /// A request that changes something.
@@ -249,4 +254,6 @@ pub enum Output {
     SelfAccused(String),
     /// An action on shared storage, other than a message or an eviction.
     Storage(storage_core::Output),
+    /// An action that switches a fenced node on again.
+    Power(power::Output),
 }

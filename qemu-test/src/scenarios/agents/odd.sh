@@ -7,6 +7,14 @@ options=$(cat)
 get() { echo "$options" | sed -n "s/^$1=//p"; }
 plug=$(get plug) action=$(get action) feed=$(get feed)
 habit=$(cat /lab/habit)
+
+# All other habits are those of "off".
+case $habit:$action in
+feeds:* | *:off) ;;
+lies:status) exit 2 ;;
+*:status) test -e /lab/$plug/cmand.pid && exit 0 || exit 2 ;;
+*) exit 0 ;;
+esac
 echo "$habit $action $plug$feed" >>/lab/asked
 
 case $habit in
@@ -52,7 +60,6 @@ feeds)
 		;;
 	on) rm -f /lab/$plug.$feed.off ;;
 	status) ! test -e /lab/$plug.$feed.off || exit 2 ;;
-	*) /lab/off $plug ;;
 	esac
 	;;
 *) exit 1 ;;

@@ -11,8 +11,8 @@ test "$*" = "-o metadata" || exit 1
 cat <<'END'
 <resource-agent name="fence_demo"><parameters>
 <parameter name="plug" required="1"/><parameter name="ip" required="1"/>
-</parameters><actions><action name="off"/><action name="on"/><action name="reboot"/></actions>
-</resource-agent>
+</parameters><actions><action name="off"/><action name="on"/><action name="reboot"/>
+<action name="status"/></actions></resource-agent>
 END
 "#;
 

@@ -55,17 +55,17 @@ fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()>
         writeln!(out, "  wait        {wait}")?;
     }
     for step in &method.steps {
-        let limit = seconds(step.limit_ms);
+        let limit = match step.limit_ms {
+            0 => "within the same time".to_owned(),
+            limit_ms => format!("at most {}", seconds(limit_ms)),
+        };
         let (action, device, agent) = (&step.action, &step.device, &step.agent);
         let after = if step.after {
             ", after the node is fenced"
         } else {
             ""
         };
-        writeln!(
-            out,
-            "  {action:<12}{device} ({agent}), at most {limit}{after}"
-        )?;
+        writeln!(out, "  {action:<12}{device} ({agent}), {limit}{after}")?;
     }
     Ok(())
 }

@@ -70,7 +70,7 @@ fn check_controld(configuration: &Item, config: &Config, remarks: &mut Remarks) 
 
 fn parameters(config: &Config, plan: &Plan, remarks: &mut Remarks) -> Vec<(&'static str, String)> {
     let nodes = plan.methods.keys();
-    let courses = Vec::from_iter(nodes.map(|node| plan.course(Purpose::Victim, *node, 0)));
+    let courses = Vec::from_iter(nodes.map(|node| plan.course(Purpose::Victim, *node)));
     let timeout = format!("{}s", timeout_s(config, &courses));
     let mut parameters = vec![
         ("pcmk_reboot_timeout", timeout.clone()),

@@ -6,7 +6,7 @@ if [ "$*" = "-o metadata" ]; then
 	echo '<resource-agent name="fence_try">
 <parameters><parameter name="plug"/></parameters>
 <actions><action name="reboot"/><action name="off"/><action name="status"/>
-<action name="metadata"/></actions></resource-agent>'
+<action name="on"/><action name="metadata"/></actions></resource-agent>'
 	exit
 fi
 
@@ -25,6 +25,7 @@ power=${0%/*}/$plug/power
 
 case $action in
 status) [ -e "$power" ] || exit 2 ;;
+on) ;; # The user starts a node again.
 reboot | off)
 	[ -e "$power" ] || exit 0
 	read -r group <"$power" || exit 1

@@ -220,7 +220,7 @@ impl Replica {
             cx.out.push(Effect::Returned { node, record }.into());
             let reason = Reason::Accused(RETURNED.to_owned());
             self.accuse(cx, node, cx.victim(Some(running), reason));
-            cx.out.push(Applied::Refuted(node, boot));
+            cx.out.push(Applied::Refuted(node, record));
         }
     }
 

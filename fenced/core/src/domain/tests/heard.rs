@@ -24,10 +24,9 @@ impl Bus {
 }
 
 #[test]
-fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_first() {
+fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_refutes_the_method() {
     let mut bus = Bus::three();
     let member = bus.fenced_member();
-    assert_eq!(bus.first, 0);
     let ended: Vec<_> = bus.domains[&N3].ended().collect();
     assert_eq!(ended, [(N2, member.boot)]);
     // Both hear it, and say so.
@@ -39,7 +38,8 @@ fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_
     assert_eq!(bus.victims(N1), [N2]);
     assert_eq!(bus.returned, [(N1, N2), (N3, N2)], "each once");
     assert_eq!(bus.domains[&N1].ended().count(), 0);
-    assert_eq!((bus.fenced.len(), bus.first), (2, 1));
+    assert_eq!(bus.fenced.len(), 2);
+    assert!(bus.domains[&N3].is_refuted(N2, 0));
     let reason = bus.domains[&N3].victims().next().unwrap().1.reason.clone();
     assert!(
         reason.to_string().contains("false fencing success"),
@@ -49,29 +49,6 @@ fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_
     bus.agent(N1, N2, true);
     bus.run();
     assert_eq!(bus.victims(N3), []);
-}
-
-#[test]
-fn a_boot_that_always_returns_is_a_victim_at_once_and_fenced_once_in_a_while() {
-    let mut bus = Bus::three();
-    let member = bus.fenced_member();
-    for runs in [2, 3, 4] {
-        for node in [N1, N3] {
-            bus.hears(node, member);
-        }
-        bus.run();
-        bus.assert_agreed();
-        assert_eq!(bus.victims(N1), [N2], "what it holds is nobody else's");
-        if runs > 2 {
-            bus.advance(RETURN_MS - 1);
-            assert_eq!(bus.fenced.len(), runs - 1, "too early");
-            bus.advance(1);
-        }
-        assert_eq!(bus.fenced.len(), runs);
-        bus.agent(N1, N2, true);
-        bus.run();
-        assert_eq!(bus.victims(N1), []);
-    }
 }
 
 #[test]

@@ -186,17 +186,11 @@ fn what_a_master_that_hangs_does_not_begin_the_next_daemon_does() {
     assert_eq!(bus.fenced[1..], [(N2, N3)]);
     bus.asks(N2, N3);
     bus.run();
-    // It cannot reach the device. It tries again, and after as long once more n4 does, too.
+    // It cannot reach the device. n4 tries at once, and n2 again after the delay.
     bus.agent(N2, N3, false);
     bus.run();
     bus.advance(RETRY_DELAY_MS);
-    assert_eq!(bus.fenced[2..], [(N2, N3)]);
-    bus.asks(N2, N3);
-    bus.run();
-    bus.agent(N2, N3, false);
-    bus.run();
-    bus.advance(patience);
-    assert_eq!(bus.fenced[3..], [(N2, N3), (N4, N3)]);
+    assert_eq!(bus.fenced[2..], [(N4, N3), (N2, N3)]);
     bus.asks(N4, N3);
     bus.asks(N2, N3);
     bus.run();

@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Switches on what this daemon has switched off.
+//!
+//! A power method fences by `off` and `status`. Its `on` is not part of the fencing: it is a *debt*,
+//! which begins with the `off` and outlasts a failure, a cancellation and the daemon itself.
+//!
+//! 1. The `on` runs when the method has succeeded. Other victims on the same device go first,
+//!    because many devices serve one login at a time.
+//! 2. Otherwise it waits while the node is still being fenced. A slow device may yet carry out the
+//!    `off`, and the next attempt then only has to read the status.
+//! 3. An `on` that begins before the timeout of an unconfirmed `off` is repeated after it, because
+//!    the device may carry out the two in the wrong order.
+//! 4. After [`ATTEMPTS`] failures, or an operator's acknowledgement, somebody may be working on the
+//!    machine. The status is then only read, and the debt is reported until the device is on.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::Instant;
+use crate::NodeId;
+
+/// How often a failing `on` is tried.
+pub const ATTEMPTS: u32 = 3;
+
+/// The pause after a failure. It gives a management controller time to boot after its PDU.
+pub const RETRY_MS: u64 = 30_000;
+
+/// One power method of one node. Unlike its index, a method's name survives a push.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Switch {
+    /// The node that the method fences.
+    pub node: NodeId,
+    /// The name of the method.
+    pub method: String,
+}
+
+/// The stored form of a debt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owed {
+    /// What has to be switched on.
+    #[serde(flatten)]
+    pub switch: Switch,
+    /// How often `on` may still be tried.
+    pub attempts_left: u32,
+}
+
+/// What the agents report.
+#[derive(Debug, Clone)]
+pub enum Input {
+    /// An `off` begins, with this timeout in milliseconds.
+    SwitchingOff(Switch, u64),
+    /// The method has succeeded: all its devices are off.
+    Off(Switch),
+    /// The result of the [`Job`] with this number.
+    Ended(u64, Result<(), String>),
+}
+
+/// A run of agents that pays a debt, or checks it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Job {
+    /// Identifies its result.
+    pub number: u64,
+    /// The devices.
+    pub switch: Switch,
+    /// Read their status instead of switching them. The job succeeds if all are on.
+    pub only_reads: bool,
+}
+
+/// An action for the driver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    /// Start this job: [`Input::Ended`].
+    Start(Job),
+    /// Kill the agent of the job with this number.
+    Cancel(u64),
+    /// Store the debts durably.
+    Save(Vec<Owed>),
+}
+
+/// What the fence domain is doing, as far as it concerns the debts for one node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Activity {
+    /// An agent runs against the node, or another attempt is going to follow.
+    pub(crate) is_being_fenced: bool,
+    /// Another victim needs one of its devices.
+    pub(crate) is_device_needed: bool,
+}
+
+/// What is known of the `off` that began a debt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Off {
+    Confirmed,
+    /// A device may carry it out until this time.
+    Unconfirmed(Instant),
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Running {
+    number: u64,
+    started_at: Instant,
+}
+
+#[derive(Debug)]
+struct Debt {
+    off: Off,
+    attempts_left: u32,
+    /// The earliest start of the next job.
+    not_before: Instant,
+    running: Option<Running>,
+    /// The error of the last job, unless that has succeeded.
+    failure: Option<String>,
+}
+
+impl Debt {
+    fn new(off: Off, attempts_left: u32) -> Self {
+        Self {
+            off,
+            attempts_left,
+            not_before: Instant::default(),
+            running: None,
+            failure: None,
+        }
+    }
+
+    /// When the next job starts; `None` while it waits for something other than time.
+    fn due(&self, activity: Activity) -> Option<Instant> {
+        let awaits_confirmation = activity.is_being_fenced && self.off != Off::Confirmed;
+        if self.running.is_some() || awaits_confirmation || activity.is_device_needed {
+            return None;
+        }
+        Some(self.not_before)
+    }
+}
+
+/// The debts of one daemon.
+#[derive(Debug, Default)]
+pub(crate) struct Debts {
+    all: BTreeMap<Switch, Debt>,
+    /// The last [`Output::Save`].
+    saved: Vec<Owed>,
+    last_number: u64,
+}
+
+impl Debts {
+    /// Takes over the debts of the previous daemon.
+    pub(crate) fn new(saved: Vec<Owed>) -> Self {
+        let debt = |owed: &Owed| {
+            let debt = Debt::new(Off::Unconfirmed(Instant::default()), owed.attempts_left);
+            (owed.switch.clone(), debt)
+        };
+        Self {
+            all: saved.iter().map(debt).collect(),
+            saved,
+            last_number: 0,
+        }
+    }
+
+    pub(crate) fn handle(&mut self, now: Instant, input: Input) -> Option<Output> {
+        match input {
+            Input::SwitchingOff(switch, limit_ms) => {
+                let debt = Debt::new(Off::Unconfirmed(now.after(limit_ms)), ATTEMPTS);
+                let earlier = self.all.insert(switch, debt)?;
+                return Some(Output::Cancel(earlier.running?.number));
+            }
+            Input::Off(switch) => self.all.get_mut(&switch)?.off = Off::Confirmed,
+            Input::Ended(number, result) => self.finish(now, number, result),
+        }
+        None
+    }
+
+    fn finish(&mut self, now: Instant, number: u64, result: Result<(), String>) {
+        self.all.retain(|_, debt| {
+            let Some(running) = debt.running.take_if(|running| running.number == number) else {
+                return true;
+            };
+            debt.failure = result.clone().err();
+            match debt.off {
+                Off::Confirmed | Off::Unconfirmed(_) if result.is_err() => {
+                    debt.attempts_left = debt.attempts_left.saturating_sub(1);
+                    debt.not_before = now.after(RETRY_MS);
+                    true
+                }
+                Off::Unconfirmed(until) if running.started_at < until => {
+                    debt.not_before = until;
+                    true
+                }
+                Off::Confirmed | Off::Unconfirmed(_) => false,
+            }
+        });
+    }
+
+    /// An operator has switched the node off, so it must stay off.
+    pub(crate) fn note_acknowledged(&mut self, node: NodeId) {
+        for (switch, debt) in &mut self.all {
+            if switch.node == node {
+                debt.attempts_left = 0;
+            }
+        }
+    }
+
+    /// Starts the jobs that are due.
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        activity: impl Fn(NodeId) -> Activity,
+    ) -> Vec<Output> {
+        let mut out = Vec::new();
+        for (switch, debt) in &mut self.all {
+            let due = debt.due(activity(switch.node));
+            if due.is_none_or(|due| due > now) {
+                continue;
+            }
+            self.last_number += 1;
+            debt.running = Some(Running {
+                number: self.last_number,
+                started_at: now,
+            });
+            out.push(Output::Start(Job {
+                number: self.last_number,
+                switch: switch.clone(),
+                only_reads: debt.attempts_left == 0,
+            }));
+        }
+        let owed = self.all.iter().map(|(switch, debt)| Owed {
+            switch: switch.clone(),
+            attempts_left: debt.attempts_left,
+        });
+        let owed = Vec::from_iter(owed);
+        if owed != self.saved {
+            self.saved = owed.clone();
+            out.push(Output::Save(owed));
+        }
+        out
+    }
+
+    pub(crate) fn next_timeout(&self, activity: impl Fn(NodeId) -> Activity) -> Option<Instant> {
+        let debts = self.all.iter();
+        debts
+            .filter_map(|(switch, debt)| debt.due(activity(switch.node)))
+            .min()
+    }
+
+    /// The debts whose last job has failed, each with the error.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&Switch, &str)> {
+        let debts = self.all.iter();
+        debts.filter_map(|(switch, debt)| Some((switch, debt.failure.as_deref()?)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

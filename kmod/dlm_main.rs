@@ -36,6 +36,10 @@ module! {
     // MODULE_ALIAS_GENL_FAMILY("dlm")
     alias: ["net-pf-16-proto-16-family-dlm"],
     params: {
+        dscp: u32 {
+            default: 0,
+            description: "DSCP of the packets to other nodes, until cmand sets one (default 0)",
+        },
         extensions: u32 {
             default: 1,
             description: "Offer extensions of DLM protocol 3.2 to peers (0 = no, default 1)",
@@ -115,6 +119,7 @@ struct Dlm {
 
 impl kernel::Module for Dlm {
     fn init(_module: &'static ThisModule) -> Result<Self> {
+        ffi::socket::set_dscp(value(module_parameters::dscp.value()))?;
         controller::init(&FRONTS);
         configfs::init();
         control::init();

@@ -10,6 +10,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::net::UdpSocket;
 
+use cluster_rt::config::Config;
 use cluster_rt::config::Node;
 use cmand_core::Endpoint;
 use cmand_core::Instant;
@@ -20,9 +21,12 @@ use nix::sys::socket::sockopt;
 use rustix::net::sockopt::Ipv4PathMtuDiscovery;
 use rustix::net::sockopt::Ipv6PathMtuDiscovery;
 use rustix::net::sockopt::set_ip_mtu_discover;
+use rustix::net::sockopt::set_ip_tos;
 use rustix::net::sockopt::set_ipv6_mtu_discover;
+use rustix::net::sockopt::set_ipv6_tclass;
 
 use crate::convert;
+use crate::dscp::Dscp;
 use crate::error::Error;
 
 /// Room for what comes while the thread is not scheduled: seconds of heartbeats
@@ -42,6 +46,9 @@ pub(crate) struct Sockets {
     retry_at: Instant,
     /// The reason why the last attempt failed, to log each reason once.
     complaint: String,
+    dscp: Option<Dscp>,
+    /// The code point that all open sockets have; `None` if one is new.
+    applied_dscp: Option<u8>,
 }
 
 impl Sockets {
@@ -55,9 +62,42 @@ impl Sockets {
             missing: convert::endpoints(node, port),
             retry_at: Instant::default(),
             complaint: String::new(),
+            dscp: None,
+            applied_dscp: None,
         };
         sockets.open_missing()?;
         Ok(sockets)
+    }
+
+    pub(crate) fn marked_by(mut self, dscp: Dscp) -> Self {
+        self.dscp = Some(dscp);
+        self
+    }
+
+    pub(crate) fn reconfigure_dscp(&self, config: &Config) {
+        if let Some(dscp) = &self.dscp {
+            dscp.reconfigure(config);
+        }
+    }
+
+    /// Gives all sockets the current code point.
+    pub(crate) fn mark(&mut self) {
+        let dscp = self.dscp.as_ref().map_or(0, Dscp::get);
+        if self.applied_dscp.replace(dscp) == Some(dscp) {
+            return;
+        }
+        // The two low bits of the field are those of ECN.
+        let field = dscp << 2;
+        for (endpoint, socket) in &self.open {
+            let result = if endpoint.address.is_ipv4() {
+                set_ip_tos(socket, field)
+            } else {
+                set_ipv6_tclass(socket, field.into())
+            };
+            if let Err(error) = result {
+                tracing::warn!(%error, link = %endpoint.link, "cannot set the DSCP");
+            }
+        }
     }
 
     /// This node has these addresses now. New ones are opened with the next look.
@@ -77,7 +117,10 @@ impl Sockets {
         let mut result = Ok(());
         for endpoint in std::mem::take(&mut self.missing) {
             match bind(endpoint.address) {
-                Ok(Some(socket)) => self.open.push((endpoint, socket)),
+                Ok(Some(socket)) => {
+                    self.open.push((endpoint, socket));
+                    self.applied_dscp = None;
+                }
                 Ok(None) => self.missing.push(endpoint),
                 Err(error) => {
                     self.missing.push(endpoint);
@@ -256,6 +299,8 @@ mod tests {
             missing: endpoints.to_vec(),
             retry_at: Instant::default(),
             complaint: String::new(),
+            dscp: None,
+            applied_dscp: None,
         };
         sockets.look(Instant(1));
         assert_eq!(sockets.links(), [LinkId(0), LinkId(2)]);

@@ -180,6 +180,7 @@ impl Thread {
                 self.receive(&mut core, &mut now, link, &mut inbox);
             }
             self.outputs.shield.update(now, self.outputs.sockets.iter());
+            self.outputs.sockets.mark();
             if self.outputs.sockets.look(now) {
                 self.observer.watch(&self.outputs.sockets);
             }
@@ -378,6 +379,7 @@ impl Outputs {
         // Send the datagrams that were queued for the old addresses.
         self.flush();
         self.sockets.change(convert::own_endpoints(config, self.me));
+        self.sockets.reconfigure_dscp(config);
         let nodes = config.nodes.iter();
         let endpoints = nodes.flat_map(|node| convert::endpoints(node, config.cluster.port));
         self.shield.set_nodes(endpoints.map(|at| at.address));

@@ -40,7 +40,7 @@ use crate::known::Update;
 use crate::known::configured;
 
 /// There while any module of this name is loaded, ours or the distribution's.
-const MODULE: &str = "/sys/module/dlm";
+pub(crate) const MODULE: &str = "/sys/module/dlm";
 
 /// One directory per lockspace of the kernel.
 const LOCKSPACES: &str = "/sys/kernel/dlm";
@@ -78,7 +78,7 @@ pub(crate) fn refuse_leftover_lockspaces() -> Result<(), Error> {
 }
 
 /// Whether the module can be spoken to: its directory is there before it has begun.
-fn is_loaded() -> bool {
+pub(crate) fn is_loaded() -> bool {
     match std::fs::read_to_string(Path::new(MODULE).join("initstate")) {
         Ok(state) => state.trim() == "live",
         Err(_) => Path::new(MODULE).exists(),

@@ -19,6 +19,7 @@ mod commands;
 mod companion;
 mod convert;
 mod datagrams;
+mod dscp;
 mod engine;
 mod error;
 mod hangs;
@@ -86,7 +87,11 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         tracing::warn!(%boot, "boot id set by --boot; this is safe only in a test cluster");
     }
     let core = convert::core_config(&config, &node, key.0.clone(), &identity, &memory);
-    let sockets = address::Sockets::new(&node, config.cluster.port)?;
+    let dscp = dscp::Dscp::start(&config).map_err(|source| Error::System {
+        what: "cannot start a thread",
+        source,
+    })?;
+    let sockets = address::Sockets::new(&node, config.cluster.port)?.marked_by(dscp);
     // One thread: what a client says goes through its reader and the service to the membership
     // thread, and each change of threads on the way would cost more than the work.
     let runtime = tokio::runtime::Builder::new_current_thread()

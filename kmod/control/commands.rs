@@ -31,7 +31,10 @@ use crate::ffi::netlink::{
     Refusal,
     Request, //
 };
-use crate::ffi::socket::Address;
+use crate::ffi::socket::{
+    self,
+    Address, //
+};
 use crate::lockcore::connection::{
     Addresses,
     Proof, //
@@ -81,6 +84,7 @@ pub(super) fn run(request: &Request<'_>, reply: &mut Writer<'_>) -> Result<bool,
         Command::NodeSet => node_set(request)?,
         Command::NodeDel => node_del(request)?,
         Command::QuorumSet => quorum_set(request)?,
+        Command::DscpSet => dscp_set(request)?,
         Command::LsStop => ls_stop(request)?,
         Command::LsStart => ls_start(request)?,
         Command::LsAnswer => ls_answer(request)?,
@@ -301,6 +305,13 @@ fn quorum_set(request: &Request<'_>) -> Done {
     let quorate = flag(request, Attr::Quorate)?;
     lockspace::set_quorate(quorate);
     Ok(())
+}
+
+fn dscp_set(request: &Request<'_>) -> Done {
+    match socket::set_dscp(number(request, Attr::Dscp)?) {
+        Ok(()) => Ok(()),
+        Err(error) => refuse(error, c"a DSCP must be at most 63", Attr::Dscp),
+    }
 }
 
 fn find_lockspace(request: &Request<'_>) -> Result<Arc<Lockspace>, Refusal> {

@@ -61,6 +61,7 @@ pub(super) fn dump(command: Command, index: usize, entry: &mut Writer<'_>) -> Re
         | Command::NodeSet
         | Command::NodeDel
         | Command::QuorumSet
+        | Command::DscpSet
         | Command::LsStop
         | Command::LsStart
         | Command::LsAnswer

@@ -302,17 +302,32 @@ static inline void own_tcp_limit_backoff(struct sock *sk, unsigned int ms)
 
 /*
  * What every connection needs: small messages go out at once, silence is tried again at least so
- * often (the socket option TCP_RTO_MAX_MS), and memory is had without file systems, also from work
- * items, whose fragment cache is of their task and not to be used.
+ * often (the socket option TCP_RTO_MAX_MS), segments are limited (TCP_MAXSEG), and memory is had
+ * without file systems, also from work items, whose fragment cache is of their task and not to be
+ * used.
  */
-static inline void own_sk_prepare(struct sock *sk, unsigned int rto_max_ms)
+static inline void own_sk_prepare(struct sock *sk, unsigned int rto_max_ms, unsigned int mss)
 {
 	tcp_sock_set_nodelay(sk);
+	WRITE_ONCE(tcp_sk(sk)->rx_opt.user_mss, mss);
 #ifdef HAS_TCP_RTO_MAX
 	WRITE_ONCE(inet_csk(sk)->icsk_rto_max, msecs_to_jiffies(rto_max_ms));
 #endif
 	sk->sk_allocation = GFP_NOIO;
 	sk->sk_use_task_frag = false;
+}
+
+/* The socket options IP_TOS and IPV6_TCLASS. TCP keeps the two low bits for itself. */
+static inline void own_sk_set_dscp(struct sock *sk, unsigned int dscp)
+{
+	ip_sock_set_tos(sk, dscp << 2);
+#if IS_ENABLED(CONFIG_IPV6)
+	if (sk->sk_family == AF_INET6) {
+		lock_sock(sk);
+		inet6_sk(sk)->tclass = dscp << 2 | (inet6_sk(sk)->tclass & INET_ECN_MASK);
+		release_sock(sk);
+	}
+#endif
 }
 
 /* The callbacks that are watched. Who changes them holds the lock above. */

@@ -39,6 +39,24 @@ const BACKLOG: c_int = 128;
 /// limit is two minutes: for so long locks would wait when a network is back.
 const REPEAT_MS_MAX: u32 = 1000;
 
+/// The longest TCP segment, with its options. Its packet is then no longer than cmand's datagrams of
+/// 1400 bytes, so heartbeats prove the path for both. A switch without jumbo frames would otherwise
+/// pass the heartbeats, and drop the first burst of lock messages. The limit is announced to the
+/// peer, so it also holds for the segments of an in-tree module.
+const SEGMENT_BYTES_MAX: u32 = 1388;
+
+/// The Differentiated Services code point of all sockets. Each applies a change at its next send.
+static DSCP: Atomic<u32> = Atomic::new(0);
+
+/// Sets the code point of all connections.
+pub(crate) fn set_dscp(dscp: u32) -> Result {
+    if dscp >= 1 << 6 {
+        return Err(EINVAL);
+    }
+    DSCP.store(dscp, ordering::Relaxed);
+    Ok(())
+}
+
 /// An internet address without a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
@@ -197,6 +215,8 @@ pub(crate) enum Connection {
 pub(crate) struct Socket {
     raw: *mut bindings::socket,
     ends_in_order: Atomic<bool>,
+    /// The value of [`DSCP`] that it has; none at first, as it may have inherited any.
+    dscp: Atomic<u32>,
 }
 
 // SAFETY: the calls used here lock the socket themselves.
@@ -226,10 +246,21 @@ impl Socket {
         let this = Self {
             raw,
             ends_in_order: Atomic::new(false),
+            dscp: Atomic::new(u32::MAX),
         };
         // SAFETY: the socket is ours.
-        unsafe { own::own_sk_prepare(this.sk(), REPEAT_MS_MAX) };
+        unsafe { own::own_sk_prepare(this.sk(), REPEAT_MS_MAX, SEGMENT_BYTES_MAX) };
+        this.follow_dscp();
         this
+    }
+
+    fn follow_dscp(&self) {
+        let dscp = DSCP.load(ordering::Relaxed);
+        if self.dscp.load(ordering::Relaxed) != dscp {
+            self.dscp.store(dscp, ordering::Relaxed);
+            // SAFETY: The socket is a live TCP socket, and no caller holds its lock.
+            unsafe { own::own_sk_set_dscp(self.sk(), dscp) };
+        }
     }
 
     /// When it is dropped, what was sent still arrives, and then the connection ends in order: the
@@ -347,6 +378,7 @@ impl Socket {
 
     /// Sends what fits; [`EAGAIN`] if nothing does, and [`Event::Space`] follows.
     pub(crate) fn send(&self, bytes: &[u8]) -> Result<usize> {
+        self.follow_dscp();
         let mut message = bindings::msghdr {
             msg_flags: bindings::MSG_NOSIGNAL | bindings::MSG_DONTWAIT,
             ..Default::default()

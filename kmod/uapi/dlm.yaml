@@ -106,6 +106,7 @@ attribute-sets:
       - {name: wait-sum-ms, type: u64, doc: "Total duration of the finished waits."}
       - {name: join-timeout-ms, type: u32, doc: "How long the first recovery waits for a silent member; 30000 unless given.", checks: {min: 1}}
       - {name: guesses, type: u64, multi-attr: true, doc: "Lookups of read-ahead: all, then those that this node used, that another node used, and that expired."}
+      - {name: dscp, type: u32, doc: "A Differentiated Services code point, up to 63."}
   -
     name: member
     attributes:
@@ -290,6 +291,12 @@ operations:
       do:
         request: {attributes: [ls-name]}
         reply: {attributes: [operations, waiters, oldest-wait-ms, wait-bucket, wait-sum-ms, guesses]}
+    -
+      name: dscp-set
+      doc: Sets the DSCP of the packets to all peers. It needs no role.
+      attribute-set: dlm
+      flags: [admin-perm]
+      do: {request: {attributes: [dscp]}}
 
 mcast-groups:
   list:

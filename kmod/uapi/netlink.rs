@@ -126,6 +126,8 @@ numbers! {
         LockDeadlock = 18 "lock-deadlock",
         /// Reads the counters of a lockspace.
         CountersGet = 19 "counters-get",
+        /// Sets the DSCP of the packets to all peers. It needs no role.
+        DscpSet = 20 "dscp-set",
     }
 }
 
@@ -253,6 +255,8 @@ numbers! {
         JoinTimeoutMs = 59 "join-timeout-ms",
         /// A counter of lock read-ahead; repeated.
         Guesses = 60 "guesses",
+        /// A Differentiated Services code point, up to 63.
+        Dscp = 61 "dscp",
     }
 }
 
@@ -408,6 +412,7 @@ impl Attr {
             | Self::AbiVersion
             | Self::LockId
             | Self::Stamp
+            | Self::Dscp
             | Self::Wire => policy(Kind::U32),
             Self::NodeId | Self::Port | Self::JoinTimeoutMs => Policy {
                 kind: Kind::U32,
@@ -490,6 +495,7 @@ impl Command {
             | Self::NodeSet
             | Self::NodeDel
             | Self::QuorumSet
+            | Self::DscpSet
             | Self::LsStop
             | Self::LsStart
             | Self::LockDeadlock

@@ -159,6 +159,8 @@ fn cluster(
     let default = ANSWER_MS.max(detection_ms * 10);
     let answer_ms = section.number("answer_ms", limits, default, mistakes);
     let bpf = section.optional::<bool>("bpf", mistakes);
+    let dscp = section.optional::<i64>("dscp", mistakes);
+    let dscp = dscp.and_then(|dscp| within("dscp", &dscp, 0..=crate::dscp::MAX.into(), mistakes));
     let ports = 1..=u32::from(u16::MAX);
     let port = section.number("port", ports, u32::from(PORT), mistakes);
     let expected_votes = expected_votes(&mut section, nodes, absent, mistakes);
@@ -170,6 +172,7 @@ fn cluster(
         detection_ms,
         answer_ms,
         bpf: bpf.is_some_and(|yes| yes.value),
+        dscp: dscp.and_then(|dscp| dscp.try_into().ok()),
         port: u16::try_from(port).unwrap_or(PORT),
         expected_votes,
     })

@@ -45,6 +45,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     all.note("detection_ms", detection, None);
     all.note("answer_ms", ours.answer_ms != theirs.answer_ms, None);
     all.note("bpf", ours.bpf != theirs.bpf, None);
+    all.note("dscp", ours.dscp != theirs.dscp, None);
     let [mut ours, mut theirs] = [old, new].map(|config| config.quorum.clone());
     let witness = ours.witness.take() != theirs.witness.take();
     all.note("[quorum]", ours != theirs, None);

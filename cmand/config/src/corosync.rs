@@ -67,7 +67,7 @@ const LAYOUT_KEYS: [&str; 15] = [
 ];
 
 /// The lines without comments and spacing.
-fn lines(file: &[u8]) -> Vec<String> {
+pub(crate) fn lines(file: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(file);
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -11,6 +11,7 @@ mod action;
 mod build;
 mod changes;
 pub mod corosync;
+pub mod dscp;
 mod edit;
 mod fence;
 mod groupd;
@@ -212,6 +213,8 @@ pub struct Cluster {
     pub expected_votes: u32,
     /// Whether cmand loads its BPF programs when it starts.
     pub bpf: bool,
+    /// The DSCP of cmand's and the module's packets, if the file has one.
+    pub dscp: Option<u8>,
 }
 
 /// How a node's lock manager speaks to others.

@@ -91,7 +91,7 @@ name = "ipmi"
             "line 2: name \"al pha\" must have 1 to 63 letters, digits, dots, dashes or \
              underscores",
             "line 3: [cluster] has no key \"detecton_ms\"; valid keys: answer_ms, bpf, \
-             config_version, detection_ms, expected_votes, key_file, name, port",
+             config_version, detection_ms, dscp, expected_votes, key_file, name, port",
             "line 4: port is 70000; it must be 1 to 65535",
             "line 10: node id 1 is used twice",
             "line 11: node name n1 is used twice",

@@ -145,6 +145,15 @@ impl Client {
         self.act("quorum-set", Command::QuorumSet, all)
     }
 
+    /// Sets the DSCP of the module's packets. This needs CAP_NET_ADMIN, but no role.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], also by the module of release 0.4.0 or earlier.
+    pub fn dscp_set(&mut self, dscp: u8) -> Result<(), Error> {
+        let all = Attributes::new().u32(Attr::Dscp, dscp.into());
+        self.act("dscp-set", Command::DscpSet, all)
+    }
+
     /// Stops a lockspace; returns when it has stopped, which may take as long as
     /// the local operations in it. `stays`: members change and this node stays one, so that
     /// operations may go on with what it does not share. Lockspaces role.

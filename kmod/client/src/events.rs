@@ -197,6 +197,7 @@ fn event(packet: &Packet) -> Result<Option<Event>, DecodeError> {
             | Command::NodeSet
             | Command::NodeDel
             | Command::QuorumSet
+            | Command::DscpSet
             | Command::LsStop
             | Command::LsStart
             | Command::LsAnswer

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cman_tool health`, with the output and exit status of a monitoring plug-in.
 
+mod jumbo;
 mod notes;
 
 use std::io::Write;

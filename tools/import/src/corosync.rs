@@ -43,7 +43,7 @@ const TOTEM: [(&str, &str); 5] = [
         "traffic is always encrypted; make a key with `cman_tool keygen` and copy it to every node",
     ),
     (
-        "transport netmtu ip_version ip_dscp block_unlisted_ips knet_pmtud_interval knet_mtu \
+        "transport netmtu ip_version block_unlisted_ips knet_pmtud_interval knet_mtu \
          knet_compression_model knet_compression_threshold knet_compression_level",
         TRANSPORT,
     ),
@@ -99,12 +99,23 @@ pub(super) fn translate(
         draft.cluster.push(("config_version", version.to_string()));
     }
     draft.detection_ms = detection_ms(&totem, draft, remarks);
+    dscp(&totem, remarks);
     links(&interfaces, draft, remarks);
     quorum::translate(root, draft, remarks);
     for (keys, reason) in TOTEM {
         totem.dismiss(keys, reason);
     }
     other_sections(root, remarks);
+}
+
+/// cmand reads the value from corosync.conf, so that it is not kept twice.
+fn dscp(totem: &Settings<'_>, remarks: &mut Remarks) {
+    if let Some(item) = totem.get("ip_dscp") {
+        item.read();
+        let message = "ip_dscp applies while the cluster follows corosync.conf; without that file, \
+                       set dscp in [cluster]";
+        remarks.note(item.place, message);
+    }
 }
 
 fn link_number(interface: &Item, remarks: &mut Remarks) -> u8 {

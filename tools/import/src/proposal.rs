@@ -31,8 +31,8 @@ const TIE_RULES: [&str; 3] = ["two_node", "auto_tie_breaker", "auto_tie_breaker_
 
 /// The keys of `totem` and its interfaces that take effect, or ask for what cmand always does.
 const USED_KEYS: &str = "cluster_name cluster_uuid config_version consensus crypto_cipher \
-    crypto_hash crypto_model ip_version keyfile knet_link_priority linknumber mcastport ringnumber \
-    secauth token token_coefficient transport version";
+    crypto_hash crypto_model ip_dscp ip_version keyfile knet_link_priority linknumber mcastport \
+    ringnumber secauth token token_coefficient transport version";
 
 /// The meaning of a `corosync.conf`.
 #[derive(Debug, Clone)]
@@ -195,6 +195,11 @@ fn ineffective(root: &Item) -> Vec<&'static str> {
     let mut all = Vec::new();
     if has_section("uidgid") {
         all.push("uidgid has no effect; move it to a file in /etc/corosync/uidgid.d");
+    }
+    if setting(root, "totem", "ip_dscp")
+        .is_some_and(|item| cmand_config::dscp::parse(item.peek()).is_none())
+    {
+        all.push("ip_dscp has no effect; use a number up to 63, or a name such as cs6 or ef");
     }
     if has_section("nozzle") {
         all.push("nozzle has no effect; there is no virtual network device");

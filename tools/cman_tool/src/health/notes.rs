@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The notes that follow the checks: settings of `corosync.conf` without effect, and timeouts that
-//! are shorter than those of the stock stack.
+//! The notes that follow the checks: settings of `corosync.conf` without effect, jumbo frames, and
+//! timeouts that are shorter than those of the stock stack.
 //!
-//! Both can be a deliberate choice, so they must not change the exit status that monitoring sees.
+//! Each can be a deliberate choice, so they must not change the exit status that monitoring sees.
 
 use std::io::IsTerminal;
 use std::io::Write;
@@ -38,6 +38,9 @@ pub(super) fn print(options: &Options, out: &mut impl Write) -> std::io::Result<
                 cluster_cli::one_line(&note).replace('|', "\\x7c")
             )?;
         }
+    }
+    if let Some(advice) = super::jumbo::advice(&config) {
+        writeln!(out, "Note: {advice}.")?;
     }
     advise_on_timing(&config, out)
 }

@@ -81,13 +81,13 @@ fn processes(proc: &Path, names: &[&str]) -> Vec<Mounting> {
     entries(proc).iter().filter_map(process).collect()
 }
 
-fn entries(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
 }
 
 /// The content of a file, which may have vanished.
-fn text(path: &Path) -> String {
+pub(crate) fn text(path: &Path) -> String {
     let bytes = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&bytes).trim().to_owned()
 }

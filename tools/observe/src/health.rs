@@ -82,6 +82,10 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     }
     found.unfenceable(snapshot, health);
     found.file_systems(&snapshot.file_systems);
+    for device in &snapshot.unfenced_drbd {
+        let text = format!("{device} allows two primaries, but would not fence its peer");
+        found.add(Check::DRBD_UNFENCED, text);
+    }
     found
         .0
         .sort_by_key(|it| Check::ALL.iter().position(|check| *check == it.check));
@@ -391,6 +395,13 @@ impl Findings {
 
     fn devices(&mut self, status: &fenced_client::Status) {
         self.add_all(Check::FENCE_CONFIG, &status.complaints);
+        for off in &status.switched_off {
+            let text = format!(
+                "{} may still be off after its fencing by method {}: {}",
+                off.name, off.method, off.failure
+            );
+            self.add_about(Check::FENCE_POWER_OFF, Subject::Node, &off.name, text);
+        }
         for device in &status.devices {
             let name = &device.name;
             if device.at == 0 {

@@ -5,6 +5,7 @@
 //! [`monitor`] polls them for the live displays, whose content is an [`overview`].
 
 mod daemon;
+mod drbd;
 pub mod file_systems;
 pub mod health;
 pub mod monitor;

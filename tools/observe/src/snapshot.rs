@@ -34,6 +34,8 @@ pub struct Snapshot {
     pub has_module: bool,
     /// Withdrawals and unfinished mounts.
     pub file_systems: FileSystems,
+    /// The dual-primary DRBD devices under a lockspace that have no fencing policy.
+    pub unfenced_drbd: Vec<String>,
     /// Membership and quorum.
     pub cmand: Result<Cmand, Unavailable>,
     /// Fencing.
@@ -121,6 +123,7 @@ impl Snapshot {
                 has_module: Path::new("/sys/kernel/dlm").exists()
                     || Path::new("/sys/module/dlm").exists(),
                 file_systems: FileSystems::read(Path::new("/")),
+                unfenced_drbd: crate::drbd::unfenced_devices(),
                 groupd: cmand_client::health::groupd_warnings(socket),
                 cmand: cmand(&session(Daemon::Cmand)),
                 fenced: fenced.join().expect("a query does not panic"),

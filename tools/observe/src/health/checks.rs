@@ -72,6 +72,7 @@ checks! {
     FS_WITHDRAWN: Critical, "read the kernel log and repair the cause; then unmount and mount again";
     STORAGE_UNPROTECTED: Critical, "run `fence_tool storage status`; fencing would fail";
     STORAGE_STALLED: Critical, "restore the node's paths to the LUN, or fence the node";
+    DRBD_UNFENCED: Critical, "set `fencing resource-and-stonith` and a fence-peer handler";
     STORAGE_VOLATILE: Warning, "enable persistent reservations on the target, or fence by power";
     STORAGE_DEGRADED: Warning, "run `fence_tool storage status` and `multipath -ll`";
     MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
@@ -92,6 +93,7 @@ checks! {
     PACEMAKER_FENCING: Warning, "run the command in the message";
     FENCE_UNPROVED: Warning, "run `cman_tool drill`";
     FENCE_DEVICE_FAILING: Warning, "repair the device, then run `fence_tool test NODE`";
+    FENCE_POWER_OFF: Warning, "switch the device on by hand, unless the node is to stay off";
     FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";
     GROUP_MEMORY: Warning, "run `cman_tool groups`, and delete what is abandoned";
     CONFIG_MISMATCH: Warning, "compare the nodes' files with `cman_tool config diff`";

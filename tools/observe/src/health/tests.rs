@@ -49,6 +49,7 @@ fn healthy() -> Snapshot {
         has_module: false,
         groupd: Vec::new(),
         file_systems: FileSystems::default(),
+        unfenced_drbd: Vec::new(),
         cmand: Ok(cmand),
         fenced: Ok(Fenced {
             status,
@@ -120,6 +121,7 @@ fn each_fault_fails_its_own_check() {
     fails("FS_RECOVERING", |it| {
         it.file_systems.recovering.push("alpha:web".into())
     });
+    fails("DRBD_UNFENCED", |it| it.unfenced_drbd.push("drbd0".into()));
     fails("FS_WITHDRAWN", |it| {
         it.file_systems.withdrawn.push("alpha:web".into())
     });

@@ -79,6 +79,8 @@ pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Resu
     for (source, place) in SHARED {
         put(&from.join(source), &share.join(place), 0o644)?;
     }
+    let handler = from.join("fenced/fence_conclave/drbd-fence-peer");
+    put(&handler, &share.join("conclave/drbd-fence-peer"), 0o755)?;
     schemas(built, &share.join("conclave/schemas"))?;
     manual::install(from, &share.join("doc/conclave"))?;
     for (daemon, dir) in DAEMONS {

@@ -21,11 +21,12 @@ startlan 1
   allowed_auths_admin none md2 md5 straight
   guid a123456789abcdefa123456789abcdef
 endlan
-chassis_control "/run/bmc-@NODE@/chassis @NODE@"
+chassis_control "@CHASSIS@"
 user 2 true "fence" "@PASSWORD@" admin 10 none md2 md5 straight
 "#;
 
-const COMMANDS: &str = "mc_setbmc 0x20\n\
+/// The commands that create the controller.
+pub(crate) const COMMANDS: &str = "mc_setbmc 0x20\n\
     mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n\
     mc_enable 0x20\n";
 
@@ -73,6 +74,15 @@ fn address_of(node: &Node) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 2, host)
 }
 
+/// The configuration of a controller, which runs the command `chassis` for its power button.
+pub(crate) fn lan_conf(node: &str, address: Ipv4Addr, password: &str, chassis: &str) -> String {
+    CONTROLLER
+        .replace("@NODE@", node)
+        .replace("@ADDRESS@", &address.to_string())
+        .replace("@PASSWORD@", password)
+        .replace("@CHASSIS@", chassis)
+}
+
 /// Runs the controller of `node` on `host`, at one of the host's addresses. Its user is `fence`.
 pub(crate) async fn simulate(
     host: &Node,
@@ -80,11 +90,8 @@ pub(crate) async fn simulate(
     address: Ipv4Addr,
     password: &str,
 ) -> Result<()> {
-    let controller = CONTROLLER
-        .replace("@NODE@", node)
-        .replace("@ADDRESS@", &address.to_string())
-        .replace("@PASSWORD@", password);
     let dir = format!("/run/bmc-{node}");
+    let controller = lan_conf(node, address, password, &format!("{dir}/chassis {node}"));
     for (name, text, mode) in [
         ("lan.conf", controller.as_str(), 0o600),
         ("bmc.emu", COMMANDS, 0o644),

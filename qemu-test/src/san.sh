@@ -1,6 +1,6 @@
 #!/bin/sh
 # SPDX-License-Identifier: GPL-2.0-only
-# A SAN with $LUNS LUNs and two paths: `san scsi|nvme FUNCTION [ARGUMENT...]`.
+# A SAN with $LUNS LUNs and two paths: `san scsi|nvme|tgt FUNCTION [ARGUMENT...]`.
 # Path N leads to the address 10.99.N.4. On the hosts, the LUNs are /dev/lun1 and /dev/lun2.
 # With $BACKING, any node can serve that device as its SCSI LUN.
 # shellcheck disable=SC2086 # The variables hold numbers, and paths without spaces.
@@ -48,6 +48,16 @@ serve_scsi() {
 		echo 0 >$group/attrib/demo_mode_write_protect
 		up $path
 	done
+}
+
+serve_tgt() {
+	setsid tgtd -f >/run/tgtd.log 2>&1 &
+	until tgtadm --mode system --op show; do sleep 0.2; done
+	tgtadm --mode target --op new --tid 1 --targetname $iqn:san
+	for lun in $luns; do
+		tgtadm --mode logicalunit --op new --tid 1 --lun $lun --backing-store /run/lun$lun
+	done
+	tgtadm --mode target --op bind --tid 1 --initiator-address ALL
 }
 
 serve_nvme() {

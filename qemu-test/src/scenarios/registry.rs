@@ -198,6 +198,14 @@ registry! {
     Full 50 recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];
     Full 100 exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
     Full 100 fence_ipmi::SCENARIO guards FENCED, AGENTS;
+    Full 50 power_devices::SCENARIO guards AGENTS, &["fenced/core/src/power", "fenced/src/power"];
+    Long 50 tgt::SCENARIO guards &["fenced/storage/src"];
+    Long 150 drbd::SCENARIO guards &[
+        "docs/drbd.md",
+        "fenced/fence_conclave/drbd-fence-peer",
+        "tools/observe/src/drbd",
+    ];
+    Full 50 packets::SCENARIO guards &["cmand/src/dscp", "kmod/ffi/socket"];
     Full 100 fence_scsi::SCENARIO guards FENCED, AGENTS;
     Full ALONE guest_images::SCSI guards FENCED, &["fenced/storage"];
     Long 150 kvm_hosts::SCENARIO guards &["docs/kvm.md", "fenced/storage"];

@@ -35,6 +35,7 @@ const DISABLE_SERVERS: &str =
 
 /// Packs the files that the pages, the daemons and the package's scripts write.
 const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/fstab etc/lvm \
+    etc/drbd.d \
     etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/dpkg/status etc/corosync \
     var/lib/corosync var/lib/pacemaker/cib $(find var/lib/dpkg/info -name 'conclave*') \
     $(ls -d etc/dlm var/lib/cluster usr/lib/*/libstonithd.so.26 2>/dev/null)";

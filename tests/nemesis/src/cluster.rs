@@ -16,6 +16,8 @@ use crate::network::Network;
 use crate::network::WITNESS;
 use crate::network::address;
 use crate::shape::Shape;
+use crate::switch::Command;
+use crate::switch::Switch;
 
 /// The time within which the cluster must recover.
 const RECOVERY: Duration = Duration::from_secs(120);
@@ -29,6 +31,7 @@ pub(crate) struct Cluster {
     _witness: Option<Process>,
     pub(crate) network: Network,
     shared: Home,
+    switch: Switch,
     reboots: BTreeMap<u8, Instant>,
     /// The nodes that must not be reset in this round.
     pub(crate) healthy: Vec<u8>,
@@ -74,7 +77,7 @@ fn create_pill_disk(shared: &Home, shape: Shape) -> String {
 }
 
 impl Cluster {
-    pub(crate) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape, seed: u64) -> Self {
         let (shared, network) = (
             Home::new("shared"),
             Network::new(&Vec::from_iter(shape.ids().chain([WITNESS]))),
@@ -103,6 +106,7 @@ impl Cluster {
                 .collect(),
             _witness: witness,
             network,
+            switch: Switch::new(shared.path(), seed),
             shared,
             reboots: BTreeMap::new(),
             healthy: Vec::new(),
@@ -126,18 +130,20 @@ impl Cluster {
     fn tick(&mut self) {
         std::thread::sleep(TICK);
         for (id, machine) in &mut self.machines {
-            let request = self.shared.file(&format!("reset-{id}"));
-            if request.exists() || machine.has_expired() {
+            let command = self.switch.next_command(*id);
+            if command == Some(Command::Off) || machine.has_expired() {
                 assert!(
                     !self.healthy.contains(id),
                     "the healthy node n{id} is reset"
                 );
                 machine.power_off();
-                // A watchdog makes no request.
-                let _ = fs::remove_file(request);
                 self.reboots.insert(*id, Instant::now() + REBOOT);
             }
-            if self.reboots.get(id).is_some_and(|at| *at <= Instant::now()) {
+            if let Some(command) = command {
+                self.switch.report(*id, command);
+            }
+            let is_due = self.reboots.get(id).is_some_and(|at| *at <= Instant::now());
+            if is_due && !self.switch.is_off(*id) {
                 self.reboots.remove(id);
                 machine.power_on(&self.network, &self.shared.file("watchdog"));
             }

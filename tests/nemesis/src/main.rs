@@ -12,6 +12,7 @@ mod faults;
 mod machine;
 mod network;
 mod shape;
+mod switch;
 
 use std::os::unix::process::CommandExt;
 
@@ -47,7 +48,7 @@ fn main() -> std::io::Result<()> {
     }
     let (shape, mut random) = (shape::Shape::of(seed), fastrand::Rng::with_seed(seed));
     println!("seed {seed}: {shape:?}");
-    let mut cluster = cluster::Cluster::new(shape);
+    let mut cluster = cluster::Cluster::new(shape, seed);
     cluster.recover();
     for number in 1..=rounds {
         let round = faults::Round::draw(shape, &mut random);

@@ -18,7 +18,7 @@ pub(crate) fn of(scenario: &str) -> Vec<String> {
     let names: &[&str] = match scenario {
         "arm64" | "consumers" | "next-protocol" => &[scenario],
         "guide" | "linux-6.12" | "migration" | "migration-fenced" | "ocfs2-6.12" => &["deb"],
-        "module-alone" | "pacemaker-two-node-stonith" => &["deb"],
+        "drbd" | "module-alone" | "pacemaker-two-node-stonith" => &["deb"],
         "kvm-hosts" => &["libvirt"],
         "linux-6.1" => &["deb", scenario],
         _ => &[],

@@ -36,9 +36,12 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "cron",
         "csync2",
         "dlm-controld",
+        "drbd-utils",
+        "fence-agents-apc-snmp",
         "fence-agents-ipmilan",
         "fence-agents-kdump",
         "fence-agents-mpath",
+        "fence-agents-redfish",
         "fence-agents-sbd",
         "fence-agents-scsi",
         "fence-virt",
@@ -67,9 +70,11 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "strace",
         "sudo",
         "systemd",
+        "tgt",
     ],
     finish: "mkdir -p /opt/conclave /etc/cluster /sys/kernel
-        rm -f /etc/systemd/system/*.wants/multipathd.* /usr/lib/modules-load.d/multipath.conf",
+        rm -f /etc/systemd/system/*.wants/multipathd.* /usr/lib/modules-load.d/multipath.conf
+        rm -f /etc/systemd/system/*.wants/tgt.service /usr/lib/modules-load.d/drbd.conf",
 };
 
 /// Drivers from power-on to the root, by module name; some may be part of the kernel.

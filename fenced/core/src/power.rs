@@ -9,7 +9,7 @@
 //! 2. Otherwise it waits while the node is still being fenced. A slow device may yet carry out the
 //!    `off`, and the next attempt then only has to read the status.
 //! 3. An `on` that begins before the timeout of an unconfirmed `off` is repeated after it, because
-//!    the device may carry out the two in the wrong order.
+//!    the device may carry out the two in the wrong order. After a restart, that timeout begins again.
 //! 4. After [`ATTEMPTS`] failures, or an operator's acknowledgement, somebody may be working on the
 //!    machine. The status is then only read, and the debt is reported until the device is on.
 
@@ -44,6 +44,8 @@ pub struct Owed {
     pub switch: Switch,
     /// How often `on` may still be tried.
     pub attempts_left: u32,
+    /// The timeout of the `off`, in milliseconds.
+    pub off_ms: u64,
 }
 
 /// What the agents report.
@@ -105,6 +107,8 @@ struct Running {
 #[derive(Debug)]
 struct Debt {
     off: Off,
+    /// The timeout of the `off`.
+    off_ms: u64,
     attempts_left: u32,
     /// The earliest start of the next job.
     not_before: Instant,
@@ -114,9 +118,10 @@ struct Debt {
 }
 
 impl Debt {
-    fn new(off: Off, attempts_left: u32) -> Self {
+    fn new(now: Instant, off_ms: u64, attempts_left: u32) -> Self {
         Self {
-            off,
+            off: Off::Unconfirmed(now.after(off_ms)),
+            off_ms,
             attempts_left,
             not_before: Instant::default(),
             running: None,
@@ -138,6 +143,8 @@ impl Debt {
 #[derive(Debug, Default)]
 pub(crate) struct Debts {
     all: BTreeMap<Switch, Debt>,
+    /// The debts of the previous daemon, until the first poll gives them a time.
+    inherited: Vec<Owed>,
     /// The last [`Output::Save`].
     saved: Vec<Owed>,
     last_number: u64,
@@ -146,21 +153,17 @@ pub(crate) struct Debts {
 impl Debts {
     /// Takes over the debts of the previous daemon.
     pub(crate) fn new(saved: Vec<Owed>) -> Self {
-        let debt = |owed: &Owed| {
-            let debt = Debt::new(Off::Unconfirmed(Instant::default()), owed.attempts_left);
-            (owed.switch.clone(), debt)
-        };
         Self {
-            all: saved.iter().map(debt).collect(),
+            inherited: saved.clone(),
             saved,
-            last_number: 0,
+            ..Self::default()
         }
     }
 
     pub(crate) fn handle(&mut self, now: Instant, input: Input) -> Option<Output> {
         match input {
             Input::SwitchingOff(switch, limit_ms) => {
-                let debt = Debt::new(Off::Unconfirmed(now.after(limit_ms)), ATTEMPTS);
+                let debt = Debt::new(now, limit_ms, ATTEMPTS);
                 let earlier = self.all.insert(switch, debt)?;
                 return Some(Output::Cancel(earlier.running?.number));
             }
@@ -206,6 +209,10 @@ impl Debts {
         now: Instant,
         activity: impl Fn(NodeId) -> Activity,
     ) -> Vec<Output> {
+        for owed in self.inherited.drain(..) {
+            let debt = Debt::new(now, owed.off_ms, owed.attempts_left);
+            self.all.entry(owed.switch).or_insert(debt);
+        }
         let mut out = Vec::new();
         for (switch, debt) in &mut self.all {
             let due = debt.due(activity(switch.node));
@@ -226,6 +233,7 @@ impl Debts {
         let owed = self.all.iter().map(|(switch, debt)| Owed {
             switch: switch.clone(),
             attempts_left: debt.attempts_left,
+            off_ms: debt.off_ms,
         });
         let owed = Vec::from_iter(owed);
         if owed != self.saved {

@@ -66,7 +66,6 @@ async fn the_next_daemon_switches_on_what_this_one_still_owed() {
     assert!(dir.join("off").exists());
     lab.restart(1).await;
     until_on(&dir).await;
-    until_written(&dir.join("fenced.off"), "[]").await;
 }
 
 #[tokio::test]

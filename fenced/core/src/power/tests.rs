@@ -128,6 +128,19 @@ fn an_acknowledged_node_is_not_switched_on_even_by_the_next_daemon() {
 }
 
 #[test]
+fn the_next_daemon_repeats_an_on_that_the_off_may_overtake() {
+    let mut lab = Lab::switching_off();
+    lab.debts = Debts::new(lab.saved.clone());
+    lab.activity.is_being_fenced = false;
+    lab.advance(1000);
+    lab.finish(Ok(()));
+    assert_eq!(lab.saved.len(), 1);
+    lab.advance(TIMEOUT_MS);
+    lab.finish(Ok(()));
+    assert!(lab.saved.is_empty());
+}
+
+#[test]
 fn a_new_off_cancels_the_on_and_ignores_its_result() {
     let mut lab = Lab::switching_off();
     lab.feed(Input::Off(switch()));

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod cluster;
+mod drbd;
 mod drivers;
 mod observe;
 mod watchdog;

@@ -64,8 +64,8 @@ impl Lun {
         Err(format!("{file}: {error}"))
     }
 
-    /// Whether the target rejects PREEMPT AND ABORT. Neither key of this command is registered, so it
-    /// changes nothing. A target that checks the sender first passes, and fenced tests it again.
+    /// Whether the target rejects PREEMPT AND ABORT. Neither key of this command is registered, so
+    /// it changes nothing. A target that checks the sender first passes, and fenced tests it again.
     fn lacks_abort(&self) -> bool {
         let kind = self.state.reserved.unwrap_or(Type::REGISTRANTS_ONLY);
         let command = Command::Preempt(Key::UNUSED, Key::UNUSED, kind);

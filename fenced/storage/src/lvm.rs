@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Asks LVM for the physical volumes of shared volume groups.
 //!
-//! `pvs` opens every disk and can hang, so no fencing ever waits for it. `cman_tool verify` runs it,
-//! and so does a cluster with configured keys, once when a group starts.
+//! `pvs` opens every disk and can hang, so no fencing ever waits for it. `cman_tool verify` runs
+//! it, and so does a cluster with configured keys, once when a group starts.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -200,7 +200,8 @@ impl Unit<'_> {
         Ok(data)
     }
 
-    /// The keys are read last. If the target loses its state in between, this node's key is missing.
+    /// The keys are read last. If the target loses its state in between, this node's key is
+    /// missing.
     fn read_state(&self) -> Result<Reservations, Error> {
         let reservation = self.reserve_in(READ_RESERVATION, 24)?;
         let capabilities = match self.reserve_in(REPORT_CAPABILITIES, 8) {

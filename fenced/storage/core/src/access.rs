@@ -83,8 +83,8 @@ impl Access {
         Some(&self.newest.as_ref()?.state)
     }
 
-    /// The state, if it was read after the last change and [`Self::invalidate`]. A change that hangs
-    /// does not count, so that it can be repeated on another path.
+    /// The state, if it was read after the last change and [`Self::invalidate`]. A change that
+    /// hangs does not count, so that it can be repeated on another path.
     pub(crate) fn fresh_state(&self, now: Instant) -> Option<&Reservations> {
         let is_changing = self.pending().any(|pending| {
             let is_change = pending.is_removal() || matches!(pending.command, Command::Reserve(..));
@@ -151,8 +151,8 @@ impl Access {
             .any(|pending| matches!(pending.command, Command::Register(_)))
     }
 
-    /// Whether the target may still be aborting commands. It removes the key first, and replies when
-    /// the last command of that key has ended.
+    /// Whether the target may still be aborting commands. It removes the key first, and replies
+    /// when the last command of that key has ended.
     pub(crate) fn is_aborting(&self) -> bool {
         self.pending()
             .any(|pending| pending.is_removal() && !pending.is_superseded)

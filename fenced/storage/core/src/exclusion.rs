@@ -44,11 +44,13 @@ impl Exclusion {
     /// Checks that no registration of the victim can still reach a LUN that it uses.
     ///
     /// For example, n3 announces a registration, sends it, and is cut off. The survivors remove its
-    /// key, and read that it has none. If the registration arrived after that, n3 could write again.
+    /// key, and read that it has none. If the registration arrived after that, n3 could write
+    /// again.
     fn check_quiet(&self, cx: &Context) -> Result<(), Obstacle> {
         let has_arrived = |announced_at| cx.now.since(announced_at) >= REGISTRATION_MS;
         let Some(victim) = cx.peers.get(self.victim) else {
-            // No running daemon has the victim's last report, so that is older than this one's join.
+            // No running daemon has the victim's last report, so that is older than this one's
+            // join.
             if cx.peers.joined_at().is_some_and(has_arrived) {
                 return Ok(());
             }

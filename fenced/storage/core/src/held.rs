@@ -20,7 +20,8 @@ pub(crate) struct Held {
     luns: BTreeSet<LunId>,
     /// The keys may have changed since the last [`Output::Save`].
     is_reconfigured: bool,
-    /// At some time, this daemon has held all LUNs that it wanted, and at least one.
+    /// At some time under this configuration, this daemon has held all LUNs that it wanted, and at
+    /// least one.
     was_complete: bool,
     /// Since when this node is inquorate, and lacks its key on one of these LUNs.
     locked_out_at: Option<Instant>,
@@ -46,15 +47,17 @@ impl Held {
 
     pub(crate) fn reconfigure(&mut self) {
         self.is_reconfigured = true;
+        self.was_complete = false;
     }
 
     /// Adds the LUNs that have become usable, and drops those that are no longer wanted. Call this
-    /// only while the domain has this node's claims.
+    /// only while the domain has this node's claims. `knows_all`: no lookup of a volume group runs.
     pub(crate) fn update(
         &mut self,
         cx: &Context,
         scheme: &Scheme,
         luns: &BTreeMap<LunId, Lun>,
+        knows_all: bool,
         out: &mut Outbox,
     ) {
         let is_usable = |id: &LunId| luns[id].check_usable(cx, scheme).is_ok();
@@ -64,7 +67,7 @@ impl Held {
             .iter()
             .filter(|id| self.contains(id) || is_usable(id));
         let held: BTreeSet<LunId> = held.map(|id| (*id).clone()).collect();
-        self.was_complete |= !held.is_empty() && held.len() == wanted.len();
+        self.was_complete |= knows_all && !held.is_empty() && held.len() == wanted.len();
         let has_new_keys = self.is_reconfigured && held.iter().all(is_usable);
         if has_new_keys {
             self.is_reconfigured = false;

@@ -195,8 +195,8 @@ impl Lun {
         }
     }
 
-    /// Decides whether the LUN is watched, and whether it is in the set. It leaves the set only when
-    /// nobody wants it and its keys are gone.
+    /// Decides whether the LUN is watched, and whether it is in the set. It leaves the set only
+    /// when nobody wants it and its keys are gone.
     fn update_standing(&mut self, cx: &Context, is_held: bool, out: &mut Outbox) {
         let has_keys = self.has_cluster_keys(cx);
         let is_watched = has_keys

@@ -246,7 +246,9 @@ impl Local {
         self.poll_luns(cx);
         if let Some(scheme) = cx.scheme {
             if self.is_announced(cx) {
-                self.held.update(cx, scheme, &self.luns, &mut self.out);
+                let knows_all = self.surveys.has_resolved_all();
+                self.held
+                    .update(cx, scheme, &self.luns, knows_all, &mut self.out);
             }
             self.held
                 .detect_fencing(cx, scheme, &self.luns, &mut self.out);

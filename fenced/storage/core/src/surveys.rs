@@ -66,6 +66,11 @@ impl Surveys {
         self.last.is_some_and(|last| last.number > since) && !self.unresolved.contains(lockspace)
     }
 
+    /// Whether the last survey had the disks of all volume groups that it asked for.
+    pub(crate) fn has_resolved_all(&self) -> bool {
+        self.unresolved.is_empty()
+    }
+
     pub(crate) fn errors(&self) -> &[String] {
         &self.errors
     }
@@ -135,8 +140,9 @@ impl Surveys {
 }
 
 /// A derived key shows that a LUN is this cluster's, but a configured one does not. A cluster with
-/// configured keys therefore asks LVM when a group starts, or it could not write to an idle LUN that
-/// it has reserved earlier. `fence_scsi` without a list begins with all groups, as the agent does.
+/// configured keys therefore asks LVM when a group starts, or it could not write to an idle LUN
+/// that it has reserved earlier. `fence_scsi` without a list begins with all groups, as the agent
+/// does.
 fn groups_to_look_up(
     scheme: &Scheme,
     starting: &BTreeSet<String>,

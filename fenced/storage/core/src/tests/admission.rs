@@ -98,3 +98,18 @@ fn reservation_waits_for_a_member_that_only_reads() {
     lab.writers.insert((2, "b"));
     lab.mount(1, "b").unwrap();
 }
+
+#[test]
+fn fence_scsi_covers_all_groups_when_a_push_removes_its_list() {
+    let mut lab = Lab::new(1, fence_scsi);
+    lab.idle_group = Some("b");
+    for node in 1..=3 {
+        let mut settings = fence_scsi(node);
+        settings.scheme.as_mut().unwrap().listed.clear();
+        lab.host(node).core.reconfigure(settings);
+    }
+    lab.run(30);
+    lab.partition(3);
+    lab.fence(3).unwrap();
+    assert!(!lab.can_write(3, "b") && lab.can_write(2, "b"));
+}

@@ -16,6 +16,7 @@ use crate::Output;
 use crate::Scheme;
 use crate::Settings;
 use crate::Storage;
+use crate::disk::ALL_GROUPS;
 use crate::disk::Answer;
 use crate::disk::Command;
 use crate::disk::Disk;
@@ -56,6 +57,8 @@ pub(super) struct Lab {
     pub(super) rejects: fn(Command) -> Option<Error>,
     /// The second path of the LUN `b` leads to a gateway with its own state.
     pub(super) gateway: Option<Target>,
+    /// The LUN of a shared volume group without active volumes, which only LVM knows.
+    pub(super) idle_group: Option<&'static str>,
     /// The paths on which every command fails.
     pub(super) failed_paths: BTreeSet<Nexus>,
     /// The nodes whose `multipath.conf` has a fixed key.
@@ -115,6 +118,7 @@ impl Lab {
             release_at: None,
             rejects: |_| None,
             gateway: None,
+            idle_group: None,
             failed_paths: BTreeSet::new(),
             multipathd_keys: BTreeMap::new(),
             writers: BTreeSet::new(),
@@ -326,9 +330,16 @@ impl Lab {
 
     fn execute(&mut self, node: u32, job: &Job) -> Outcome {
         let (path, command) = match job {
-            Job::Survey(_) => {
+            Job::Survey(scope) => {
+                let mut disks = self.hosts[&node].disks.clone();
+                if let Some(lun) = self.idle_group
+                    && scope.groups.contains(ALL_GROUPS)
+                {
+                    let users = &mut disks.get_mut(lun).unwrap().users;
+                    users.insert("lvm_*".into(), "lvm".into());
+                }
                 return Ok(Answer::Survey(Survey {
-                    disks: self.hosts[&node].disks.clone(),
+                    disks,
                     ..Survey::default()
                 }));
             }

@@ -70,8 +70,14 @@ impl PowerOn {
         let node = job.switch.node;
         let name = settings.name_or_id(node);
         let mut calls = settings.plan.power_on(node, &job.switch.method);
+        if calls.is_empty() {
+            let method = &job.switch.method;
+            tracing::warn!(%node, name, method, "the method was changed; check the power by hand");
+        }
         if job.only_reads {
-            calls.retain(|call| settings.plan.has_status(call));
+            // A node's only supply is on if the node runs, even if its device rejects the login.
+            let is_known_on = job.is_node_running && calls.len() == 1;
+            calls.retain(|call| !is_known_on && settings.plan.has_status(call));
         }
         let number = job.number;
         let task = tokio::spawn(async move {
@@ -83,6 +89,7 @@ impl PowerOn {
             };
             let result = run_all(&calls, action).await;
             match &result {
+                Ok(()) if calls.is_empty() => {}
                 Ok(()) => tracing::info!(%node, name, method, "the power is on"),
                 Err(_) if job.only_reads => {}
                 Err(why) => tracing::warn!(%node, name, method, why, "cannot switch the power on"),

@@ -383,8 +383,8 @@ mod tests {
     const POWER: &str = "<resource-agent><actions><action name='off'/><action name='on'/>\
         <action name='reboot'/><action name='status'/></actions></resource-agent>";
 
-    /// Runs a method with these devices, each with a timeout of 5 s. Its `off` returns after 1 s, and
-    /// takes effect after `acts_s`. Returns the result, and the announcements.
+    /// Runs a method with these devices, each with a timeout of 5 s. Its `off` returns after 1 s,
+    /// and takes effect after `acts_s`. Returns the result, and the announcements.
     async fn fence_late(devices: usize, acts_s: u64) -> (Result<(), String>, Vec<Progress>) {
         let known = BTreeMap::from([("bmc".to_owned(), Metadata::parse(POWER).unwrap())]);
         let mut method = method("m", "bmc");

@@ -74,7 +74,8 @@ pub enum Role {
     /// Reads the status until it is "off".
     Confirm,
     /// The same for a method's only device, in what is left of the timeout of `off`. The two then
-    /// take no longer than the `reboot` of earlier releases, so all compute the same turns in a tie.
+    /// take no longer than the `reboot` of earlier releases, so all compute the same turns in a
+    /// tie.
     ConfirmInTime,
     /// Switches on something other than power. It runs only after the node was seen to be off.
     Restore,
@@ -175,7 +176,14 @@ impl Method {
     /// Why the method's result is not confirmed by a status, or a setting of it has no effect.
     pub(crate) fn warning(&self, known: &BTreeMap<String, Metadata>) -> Option<&'static str> {
         let [(call, configured)] = &self.calls[..] else {
-            return None;
+            let is_harmed = |(call, _): &(Call, _)| {
+                let agent = known.get(&call.agent);
+                agent.is_some_and(|agent| needs_reboot(call, agent))
+            };
+            return self.calls.iter().any(is_harmed).then_some(
+                "a method with several devices switches off and on, and one agent's off is \
+                 graceful or can delete the guest; give that device a method of its own",
+            );
         };
         let agent = known.get(&call.agent)?;
         if kind(call, known) != Kind::Power || needs_reboot(call, agent) {
@@ -549,6 +557,8 @@ mod tests {
             let actions = method.steps(&known).into_iter().map(|step| step.action);
             assert!(actions.eq([Action::Reboot]), "{agent}");
             assert_eq!(method.warning(&known), None);
+            method.calls.push(method.calls[0].clone());
+            assert!(method.warning(&known).unwrap().contains("of its own"));
         }
     }
 

@@ -34,6 +34,7 @@ use crate::Method;
 use crate::Purpose;
 use crate::Source;
 use crate::input::Input;
+use crate::method::Role;
 use crate::validation::Validation;
 
 /// The fence methods of each node.
@@ -320,12 +321,20 @@ impl Plan {
     pub fn questions(&self, node: NodeId) -> Vec<Question> {
         let mut questions: Vec<Question> = Vec::new();
         for method in self.methods.get(&node).into_iter().flatten() {
+            let steps = method.steps(&self.known);
+            let shares_timeout = steps.iter().any(|step| step.role == Role::ConfirmInTime);
             for (call, _) in &method.calls {
-                if questions.iter().all(|question| question.call != *call) {
+                let mut call = call.clone();
+                // The stock agents read the status during `off` too. If that takes more than half
+                // of the timeout, no fencing can succeed.
+                if shares_timeout {
+                    call.timeout /= 2;
+                }
+                if questions.iter().all(|question| question.call != call) {
                     questions.push(Question {
                         method: method.name.clone(),
                         action: self.known.get(&call.agent).and_then(Metadata::question),
-                        call: call.clone(),
+                        call,
                     });
                 }
             }

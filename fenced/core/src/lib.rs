@@ -20,9 +20,9 @@
 //!    is quorum and another victim remains, there is a master. The exception is a tie between two
 //!    voters (`domain/tie.rs`), in which the two nodes take [`turns`]. An expelled node is also
 //!    reset without quorum, at its own request (`domain/resets.rs`).
-//! 5. A node that is reachable in a boot that was fenced becomes a victim again, and the method that
-//!    reported the false success is not used against that boot (`domain/refuted.rs`). A node that
-//!    is reachable in an earlier boot also becomes a victim (`domain/revived.rs`).
+//! 5. A node that is reachable in a boot that was fenced becomes a victim again, and the method
+//!    that reported the false success is not used against that boot (`domain/refuted.rs`). A node
+//!    that is reachable in an earlier boot also becomes a victim (`domain/revived.rs`).
 //! 6. Each agent is announced to all daemons, with its timeout, before it starts. No other daemon
 //!    starts an agent against that victim until the timeout expires or the operation ends.
 //! 7. The replicated state survives a restart of all fence daemons. Each daemon saves it, and a

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Switches on what this daemon has switched off.
 //!
-//! A power method fences by `off` and `status`. Its `on` is not part of the fencing: it is a *debt*,
-//! which begins with the `off` and outlasts a failure, a cancellation and the daemon itself.
+//! A power method fences by `off` and `status`. Its `on` is not part of the fencing: it is a
+//! *debt*, which begins with the `off` and outlasts a failure, a cancellation and the daemon
+//! itself.
 //!
 //! 1. The `on` runs when the method has succeeded. Other victims on the same device go first,
 //!    because many devices serve one login at a time.
 //! 2. Otherwise it waits while the node is still being fenced. A slow device may yet carry out the
 //!    `off`, and the next attempt then only has to read the status.
 //! 3. An `on` that begins before the timeout of an unconfirmed `off` is repeated after it, because
-//!    the device may carry out the two in the wrong order. After a restart, that timeout begins again.
+//!    the device may carry out the two in the wrong order. After a restart, that timeout begins
+//!    again.
 //! 4. After [`ATTEMPTS`] failures, or an operator's acknowledgement, somebody may be working on the
 //!    machine. The status is then only read, and the debt is reported until the device is on.
 
@@ -68,6 +70,8 @@ pub struct Job {
     pub switch: Switch,
     /// Read their status instead of switching them. The job succeeds if all are on.
     pub only_reads: bool,
+    /// The node is a member of the cluster, so at least one of its supplies is on.
+    pub is_node_running: bool,
 }
 
 /// An action for the driver.
@@ -88,6 +92,8 @@ pub(crate) struct Activity {
     pub(crate) is_being_fenced: bool,
     /// Another victim needs one of its devices.
     pub(crate) is_device_needed: bool,
+    /// It is a member of the cluster.
+    pub(crate) is_running: bool,
 }
 
 /// What is known of the `off` that began a debt.
@@ -215,7 +221,8 @@ impl Debts {
         }
         let mut out = Vec::new();
         for (switch, debt) in &mut self.all {
-            let due = debt.due(activity(switch.node));
+            let activity = activity(switch.node);
+            let due = debt.due(activity);
             if due.is_none_or(|due| due > now) {
                 continue;
             }
@@ -228,6 +235,7 @@ impl Debts {
                 number: self.last_number,
                 switch: switch.clone(),
                 only_reads: debt.attempts_left == 0,
+                is_node_running: activity.is_running,
             }));
         }
         let owed = self.all.iter().map(|(switch, debt)| Owed {

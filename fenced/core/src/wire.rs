@@ -477,10 +477,22 @@ mod tests {
                 Message::End {
                     node: n,
                     run: 3,
-                    why: "no answer".into(), suspended: BTreeSet::new(), boot_id: None,
+                    why: "no answer".into(),
+                    suspended: BTreeSet::new(),
+                    boot_id: None,
                 },
                 r#"{"end":{"node":2,"run":3,"why":"no answer"}}"#.into(),
-            ), (Message::End { node: n, run: 0, why: String::new(), suspended: [1].into(), boot_id: None }, r#"{"end":{"node":2,"run":0,"suspended":[1]}}"#.into()),
+            ),
+            (
+                Message::End {
+                    node: n,
+                    run: 0,
+                    why: String::new(),
+                    suspended: [1].into(),
+                    boot_id: None,
+                },
+                r#"{"end":{"node":2,"run":0,"suspended":[1]}}"#.into(),
+            ),
             (
                 Message::Recall {
                     content: Contents::default(),

@@ -175,8 +175,8 @@ impl Daemon {
         None
     }
 
-    /// A node's methods, without those that its boot has refuted. A watchdog is always used, because
-    /// it cannot reset another machine.
+    /// A node's methods, without those that its boot has refuted. A watchdog is always used,
+    /// because it cannot reset another machine.
     pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId) -> Course {
         let mut course = self.settings.plan.course(purpose, node);
         for level in &mut course.levels {

@@ -12,8 +12,8 @@ use crate::lab::until_written;
 use crate::lab::view;
 use crate::lab::wait_until;
 
-/// A device whose outlet is off while the file `off` exists. An action hangs or fails while there is
-/// a file `ACTION.hangs` or `ACTION.fails`.
+/// A device whose outlet is off while the file `off` exists. An action hangs or fails while there
+/// is a file `ACTION.hangs` or `ACTION.fails`.
 fn place_with_outlet() -> lab::Home {
     let dir = place();
     let script = format!(
@@ -94,4 +94,14 @@ async fn the_machine_behind_a_wrong_plug_gets_its_power_back() {
     lab.until_status("method power: skipped").await;
     until_on(&dir).await;
     assert_eq!(lab.asked(), "off\nstatus\non\n");
+}
+
+#[tokio::test]
+async fn a_running_node_is_not_reported_for_its_only_device() {
+    let dir = place_with_outlet();
+    dir.write("status.fails", "");
+    let owed = r#"[{"node":2,"method":"power","attempts_left":0,"off_ms":0}]"#;
+    dir.write("fenced.off", owed);
+    let _lab = Lab::begin(&dir).await;
+    until_written(&dir.join("fenced.off"), "[]").await;
 }

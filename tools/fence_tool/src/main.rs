@@ -33,6 +33,8 @@ use cluster_cli::schema;
 use cluster_cli::tell;
 use cluster_cli::troubles;
 use cluster_rt::exit;
+use cmand_client::NodeId;
+use fenced_client::Answer;
 use fenced_client::CallError;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
@@ -209,6 +211,23 @@ fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
 }
 
+/// Reports a device that is off although its node runs. Fencing through it would succeed at once.
+fn is_off_but_member(options: &Options, node: NodeId, tested: &[Tested]) -> anyhow::Result<bool> {
+    let Some(off) = tested.iter().find(|one| one.answer == Answer::Off) else {
+        return Ok(false);
+    };
+    let nodes = status(options)?.nodes;
+    let Some(member) = nodes.iter().find(|one| one.node == node && one.member) else {
+        return Ok(false);
+    };
+    tell(&format!(
+        "fence_tool: device {} reports off, but {} is running; correct the plug, or switch that \
+         supply on\n",
+        off.device, member.name
+    ));
+    Ok(true)
+}
+
 /// Carries out the command and returns the exit status.
 fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::lock();
@@ -260,7 +279,10 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             };
             show(options, out, &tested, |out| render::tested(out, &tested))?;
             let answers = |one: &Tested| one.failure.is_empty();
-            return Ok(yes(!tested.is_empty() && tested.iter().all(answers)));
+            let is_miswired = is_off_but_member(options, node, &tested)?;
+            return Ok(yes(!tested.is_empty()
+                && tested.iter().all(answers)
+                && !is_miswired));
         }
         Command::Metadata { agent } => {
             let agent = Agent::ask(agent)?;

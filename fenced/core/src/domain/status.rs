@@ -225,6 +225,7 @@ impl Domain {
         Activity {
             is_being_fenced: self.is_being_fenced(node),
             is_device_needed: self.operations.needs_device_of(&self.group, node),
+            is_running: self.group.member(node).is_some(),
         }
     }
 

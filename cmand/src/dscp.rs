@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Keeps the DSCP of cmand's and the module's packets as the configuration or `corosync.conf` has it.
+//! Keeps the DSCP of cmand's and the module's packets as the configuration or `corosync.conf` has
+//! it.
 //!
 //! This is a local setting, like the log level, so members need not agree on it. It has its own
 //! thread, because the file may be on a stalled disk, and the module may be loaded at any time.

@@ -39,10 +39,10 @@ const BACKLOG: c_int = 128;
 /// limit is two minutes: for so long locks would wait when a network is back.
 const REPEAT_MS_MAX: u32 = 1000;
 
-/// The longest TCP segment, with its options. Its packet is then no longer than cmand's datagrams of
-/// 1400 bytes, so heartbeats prove the path for both. A switch without jumbo frames would otherwise
-/// pass the heartbeats, and drop the first burst of lock messages. The limit is announced to the
-/// peer, so it also holds for the segments of an in-tree module.
+/// The longest TCP segment, with its options. Its packet is then no longer than cmand's datagrams
+/// of 1400 bytes, so heartbeats prove the path for both. A switch without jumbo frames would
+/// otherwise pass the heartbeats, and drop the first burst of lock messages. The limit is announced
+/// to the peer, so it also holds for the segments of an in-tree module.
 const SEGMENT_BYTES_MAX: u32 = 1388;
 
 /// The Differentiated Services code point of all sockets. Each applies a change at its next send.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! fenced on each machine: connects its core to the other daemons, the agents and the disk.
 
+pub(crate) mod power;
 pub(crate) mod requests;
 
 use std::collections::BTreeSet;
@@ -14,7 +15,6 @@ use fenced_core::wire::Message;
 use fenced_core::{Config, Effect, Fencing, Instant, Node, NodeId, Success, Tie};
 
 use self::requests::Requests;
-use crate::agents::outlets;
 use crate::env::machine::{Lie, boot_id};
 use crate::env::{Env, trace};
 use crate::event::Event;
@@ -88,7 +88,7 @@ impl Fenceds {
             return Ok(());
         }
         if success.is_some_and(|success| success.cut_off.is_none()) {
-            let off = fenced_core::power::Input::Off(outlets::switch(victim));
+            let off = fenced_core::power::Input::Off(power::switch(victim));
             self.feed(env, node, Input::Power(off))?;
         }
         let at = env.now_ms / 1_000;
@@ -318,7 +318,7 @@ impl Fenceds {
             Output::SaveTie(start) => env.machines[node].disk.fence_files.tie = start,
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
             Output::Storage(output) => return crate::san::execute(env, node, own.1, output),
-            Output::Power(output) => outlets::execute(env, node, own.1, output),
+            Output::Power(output) => power::execute(env, node, own.1, output),
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {

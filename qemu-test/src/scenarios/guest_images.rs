@@ -208,8 +208,8 @@ impl San<'_> {
             )
             .await?;
         ensure!(!output.contains("refused"), "{output}");
-        let is_unfenced =
-            "grep c0de /run/cluster/fence_scsi.key && grep . /run/cluster/fenced.luns";
+        let is_unfenced = "grep c0de /run/cluster/fence_scsi.key &&
+            fence_tool storage status | grep 'n2 *key 0xc0de'";
         self.cluster
             .node(2)
             .wait_for_sh(is_unfenced, LIMIT)
@@ -331,7 +331,7 @@ impl San<'_> {
             vgcreate -y --shared --locktype dlm guests $(realpath /dev/lun2)
             [ $(fence_tool storage status | grep -c users) = 1 ]
             lvcreate --noudevsync --zero n --size 8M --name first guests
-            until fence_tool storage status | grep -A1 'lvm guests' | grep 'key 0x'; do sleep 1; done
+            until fence_tool storage status | grep -A1 guests | grep 'key 0x'; do sleep 1; done
             vgchange --noudevsync --activate n guests; vgchange --lockstop guests";
         self.sh(1, script).await.map(drop)
     }

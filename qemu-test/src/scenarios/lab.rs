@@ -74,7 +74,10 @@ impl Lab {
     /// Starts the fence daemon of a machine, also after its death.
     pub(super) async fn start_fenced(&mut self, id: u32) -> Result<()> {
         let cmand = format!("--cmand /lab/n{id}/cmand.sock");
-        self.start_daemon(id, "fenced", &cmand).await
+        self.start_daemon(id, "fenced", &cmand).await?;
+        // It first asks the agents for their metadata, which takes the stock ones seconds.
+        let answers = format!("{BIN}/fence_tool --socket /lab/n{id}/fenced.sock history");
+        self.node.wait_for_sh(&answers, STEP_LIMIT).await.map(drop)
     }
 
     async fn start_daemon(&mut self, id: u32, name: &'static str, more: &str) -> Result<()> {

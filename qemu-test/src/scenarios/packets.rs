@@ -34,10 +34,12 @@ const LONGEST_FRAME: usize = 1442;
 /// The names of so many resources fill several packets.
 const LOCKS: u32 = 200;
 
-/// Succeeds if cmand's socket and the module's connections have the code point 46.
-const IS_MARKED: &str = "ss -Huan --tos sport 5405 | grep tos:0xb8 &&
-    ss -Htn --tos '( sport 21064 or dport 21064 )' >/run/dlm && grep . /run/dlm &&
-    ! grep -v tos:0xb8 /run/dlm";
+/// Prints the protocol and the DSCP of each packet that arrives.
+const SNIFF: &str = "import select, socket
+sockets = [socket.socket(socket.AF_INET, socket.SOCK_RAW, protocol) for protocol in (6, 17)]
+while True:
+    for ready in select.select(sockets, [], [])[0]:
+        print({6: 'tcp', 17: 'udp'}[ready.proto], ready.recv(20)[1] >> 2, flush=True)";
 
 async fn run(ctx: Ctx) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 2).with_image();
@@ -60,11 +62,17 @@ async fn run(ctx: Ctx) -> Result<()> {
     }
     let joiner = Client::start(cluster.node(2))?;
     ctx.timed("recovery", joiner.create("work")).await?;
-    joiner.say("lock a door EX").await?;
-    joiner.expect("ast a status=0").await?;
 
     for node in cluster.nodes() {
-        node.wait_for_sh(IS_MARKED, STEP_LIMIT).await?;
+        let sniffer = node.spawn_argv("sniffer", &["python3", "-c", SNIFF])?;
+        sniffer
+            .wait_for_line(STEP_LIMIT, |line| line == "udp 46")
+            .await?;
+        let lock = node.id();
+        joiner.say(&format!("lock a{lock} {lock:060} NL")).await?;
+        sniffer
+            .wait_for_line(STEP_LIMIT, |line| line == "tcp 46")
+            .await?;
     }
     Ok(())
 }

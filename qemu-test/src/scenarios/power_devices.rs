@@ -2,7 +2,8 @@
 //! Debian's agents for IPMI, Redfish and a PDU, against devices that are slow, act late, hang, or
 //! cannot switch on. OpenIPMI's simulator and Net-SNMP's agent speak two of the protocols.
 //!
-//! The victim is n3 of a [`Lab`]. It loses its power once in each case, and is never cleared before.
+//! The victim is n3 of a [`Lab`]. It loses its power once in each case, and is never cleared
+//! before.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -117,6 +118,11 @@ impl Rack {
         lab.wait_until_whole().await?;
         let answers = format!("{BIN}/fence_tool --socket /lab/n1/fenced.sock test n3");
         node.wait_for_sh(&answers, 2 * STEP_LIMIT).await?;
+        let wrong_plug = format!(
+            "echo off >/lab/outlet.state; {answers} 2>&1 | grep 'but n3 is running' &&
+             echo on >/lab/outlet.state"
+        );
+        node.sh(&wrong_plug).await?.ok()?;
         Ok(Self { lab, server })
     }
 

@@ -1,24 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Power devices that stay off until fenced switches them on, and the check that it does.
 
-use fenced_core::NodeId;
 use fenced_core::node::Input;
-use fenced_core::power::{self, Job, Output, Switch};
+use fenced_core::power::{self, Job};
 
 use crate::Feature;
 use crate::cluster::Cluster;
 use crate::env::machine::CHECK_MS;
 use crate::env::{Env, trace};
 use crate::event::Event;
+use crate::fenceds::power::switch;
 use crate::line::{Line, Who};
 use crate::violation::{Violation, broken};
-
-pub(crate) fn switch(victim: u32) -> Switch {
-    Switch {
-        node: NodeId(victim),
-        method: "power".to_owned(),
-    }
-}
 
 /// Whether faults of the devices themselves are injected.
 fn is_faulty(env: &Env) -> bool {
@@ -55,18 +48,6 @@ pub(super) fn cut(cluster: &mut Cluster, victim: u32) {
         cluster
             .env
             .after(CHECK_MS, Event::CheckOutlet { node: victim });
-    }
-}
-
-pub(crate) fn execute(env: &mut Env, node: u32, process: u64, output: Output) {
-    match output {
-        Output::Start(job) => {
-            env.machines[node].power_jobs.insert((process, job.number));
-            let delay_ms = env.random.within(10, 500);
-            env.after(delay_ms, Event::SwitchOn { node, process, job });
-        }
-        Output::Cancel(number) => drop(env.machines[node].power_jobs.remove(&(process, number))),
-        Output::Save(owed) => env.machines[node].disk.fence_files.owed = owed,
     }
 }
 

@@ -84,7 +84,7 @@ fn unfenced_in(shown: &str) -> Vec<String> {
     let mut devices = Vec::new();
     for resource in format!("\n{shown}").split("\nresource ") {
         let settings: Vec<Vec<&str>> = resource
-            .split([';', '\n'])
+            .split([';', '{', '}', '\n'])
             .map(|setting| setting.split_whitespace().collect())
             .collect();
         let count = |wanted: [&str; 2]| settings.iter().filter(|words| **words == wanted).count();
@@ -107,9 +107,17 @@ mod tests {
 
     fn resource(minor: u32, net: &str, disk: &str) -> String {
         format!(
-            "resource r{minor} {{\n    net {{\n        {net}\n    }}\n    _this_host {{\n        \
-             volume 0 {{\n            device\t\t\tminor {minor};\n            disk {{\n                \
-             {disk}\n            }}\n        }}\n    }}\n}}\n"
+            "resource r{minor} {{
+                net {{ {net} }}
+                _this_host {{
+                    volume 0 {{
+                        device\t\t\tminor {minor};
+                        disk {{
+                            {disk}
+                        }}
+                    }}
+                }}
+            }}\n"
         )
     }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The risk of jumbo frames for the in-tree module.
 //!
-//! cmand's packets fit into a standard frame, and Conclave's module keeps its segments as small. The
-//! in-tree module uses the whole MTU, so a switch that drops large frames stalls it unnoticed.
+//! cmand's packets fit into a standard frame, and Conclave's module keeps its segments as small.
+//! The in-tree module uses the whole MTU, so a switch that drops large frames stalls it unnoticed.
 
 use std::net::IpAddr;
 use std::net::UdpSocket;

@@ -37,6 +37,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 async fn run(ctx: Ctx) -> Result<()> {
+    // After a fencing, DRBD 8.4's worker writes metadata in an RCU read-side section.
+    ctx.watchdog().allow(": drbd_w_shared/");
     let mut spec = walkthrough::spec(&ctx, None).with_shared_disk(DISK_MIB);
     spec.nodes = 2;
     let cluster = ctx.boot(&spec.with_second_network().tolerant()).await?;

@@ -74,10 +74,12 @@ impl PowerOn {
             let method = &job.switch.method;
             tracing::warn!(%node, name, method, "the method was changed; check the power by hand");
         }
+        // A node's only supply is on if the node runs, even if its device rejects the login.
+        if job.is_node_running && calls.len() == 1 {
+            calls.clear();
+        }
         if job.only_reads {
-            // A node's only supply is on if the node runs, even if its device rejects the login.
-            let is_known_on = job.is_node_running && calls.len() == 1;
-            calls.retain(|call| !is_known_on && settings.plan.has_status(call));
+            calls.retain(|call| settings.plan.has_status(call));
         }
         let number = job.number;
         let task = tokio::spawn(async move {

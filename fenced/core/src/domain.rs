@@ -227,7 +227,13 @@ impl Domain {
                 suspended,
                 boot_id,
                 ..
-            } if !suspended.is_empty() => self.refuted.add(node, boot_id, suspended),
+            } if !suspended.is_empty() => {
+                // Release 0.4.0 names no boot, and means that of the victim.
+                if boot_id.is_some() || self.victim(node).is_some() {
+                    let boot = boot_id.or(self.boot_of(node));
+                    self.refuted.add(node, boot, suspended);
+                }
+            }
             Message::Done { .. }
             | Message::Returned { .. }
             | Message::Begin { .. }

@@ -5,13 +5,13 @@
 //! *debt*, which begins with the `off` and outlasts a failure, a cancellation and the daemon
 //! itself.
 //!
-//! 1. The `on` runs when the method has succeeded. Other victims on the same device go first,
-//!    because many devices serve one login at a time.
+//! 1. The `on` runs when the method has succeeded. Many devices serve one login at a time, so other
+//!    victims on the same device go first, and one `on` runs at a time.
 //! 2. Otherwise it waits while the node is still being fenced. A slow device may yet carry out the
 //!    `off`, and the next attempt then only has to read the status.
 //! 3. An `on` that begins before the timeout of an unconfirmed `off` is repeated after it, because
-//!    the device may carry out the two in the wrong order. After a restart, that timeout begins
-//!    again.
+//!    the device may carry out the two in the wrong order. A restarted daemon first waits for that
+//!    timeout, and meanwhile learns whether the node is still being fenced.
 //! 4. After [`ATTEMPTS`] failures, or an operator's acknowledgement, somebody may be working on the
 //!    machine. The status is then only read, and the debt is reported until the device is on.
 
@@ -70,7 +70,7 @@ pub struct Job {
     pub switch: Switch,
     /// Read their status instead of switching them. The job succeeds if all are on.
     pub only_reads: bool,
-    /// The node is a member of the cluster, so at least one of its supplies is on.
+    /// An earlier job has failed, but the node runs, so at least one of its supplies is on.
     pub is_node_running: bool,
 }
 
@@ -92,7 +92,7 @@ pub(crate) struct Activity {
     pub(crate) is_being_fenced: bool,
     /// Another victim needs one of its devices.
     pub(crate) is_device_needed: bool,
-    /// It is a member of the cluster.
+    /// It is a member of the cluster, in a boot that was not fenced.
     pub(crate) is_running: bool,
 }
 
@@ -138,7 +138,7 @@ impl Debt {
     /// When the next job starts; `None` while it waits for something other than time.
     fn due(&self, activity: Activity) -> Option<Instant> {
         let awaits_confirmation = activity.is_being_fenced && self.off != Off::Confirmed;
-        if self.running.is_some() || awaits_confirmation || activity.is_device_needed {
+        if awaits_confirmation || activity.is_device_needed {
             return None;
         }
         Some(self.not_before)
@@ -209,34 +209,23 @@ impl Debts {
         }
     }
 
-    /// Starts the jobs that are due.
+    /// Starts the next job, if it is due.
     pub(crate) fn poll(
         &mut self,
         now: Instant,
         activity: impl Fn(NodeId) -> Activity,
     ) -> Vec<Output> {
         for owed in self.inherited.drain(..) {
-            let debt = Debt::new(now, owed.off_ms, owed.attempts_left);
+            let mut debt = Debt::new(now, owed.off_ms, owed.attempts_left);
+            debt.not_before = now.after(owed.off_ms);
             self.all.entry(owed.switch).or_insert(debt);
         }
         let mut out = Vec::new();
-        for (switch, debt) in &mut self.all {
+        if let Some((due, switch)) = self.next_job(&activity)
+            && due <= now
+        {
             let activity = activity(switch.node);
-            let due = debt.due(activity);
-            if due.is_none_or(|due| due > now) {
-                continue;
-            }
-            self.last_number += 1;
-            debt.running = Some(Running {
-                number: self.last_number,
-                started_at: now,
-            });
-            out.push(Output::Start(Job {
-                number: self.last_number,
-                switch: switch.clone(),
-                only_reads: debt.attempts_left == 0,
-                is_node_running: activity.is_running,
-            }));
+            out.push(Output::Start(self.start(now, switch, activity)));
         }
         let owed = self.all.iter().map(|(switch, debt)| Owed {
             switch: switch.clone(),
@@ -251,11 +240,35 @@ impl Debts {
         out
     }
 
-    pub(crate) fn next_timeout(&self, activity: impl Fn(NodeId) -> Activity) -> Option<Instant> {
+    fn start(&mut self, now: Instant, switch: Switch, activity: Activity) -> Job {
+        let debt = self.all.get_mut(&switch).expect("it is due");
+        self.last_number += 1;
+        debt.running = Some(Running {
+            number: self.last_number,
+            started_at: now,
+        });
+        Job {
+            number: self.last_number,
+            switch,
+            only_reads: debt.attempts_left == 0,
+            is_node_running: activity.is_running && debt.attempts_left < ATTEMPTS,
+        }
+    }
+
+    /// The debt that is due first, unless a job runs.
+    fn next_job(&self, activity: impl Fn(NodeId) -> Activity) -> Option<(Instant, Switch)> {
+        if self.all.values().any(|debt| debt.running.is_some()) {
+            return None;
+        }
         let debts = self.all.iter();
         debts
-            .filter_map(|(switch, debt)| debt.due(activity(switch.node)))
+            .filter_map(|(switch, debt)| Some((debt.due(activity(switch.node))?, switch.clone())))
             .min()
+    }
+
+    pub(crate) fn next_timeout(&self, activity: impl Fn(NodeId) -> Activity) -> Option<Instant> {
+        let (due, _) = self.next_job(activity)?;
+        Some(due)
     }
 
     /// The debts whose last job has failed, each with the error.

@@ -100,7 +100,7 @@ async fn the_machine_behind_a_wrong_plug_gets_its_power_back() {
 async fn a_running_node_is_not_reported_for_its_only_device() {
     let dir = place_with_outlet();
     dir.write("status.fails", "");
-    let owed = r#"[{"node":2,"method":"power","attempts_left":0,"off_ms":0}]"#;
+    let owed = r#"[{"node":2,"method":"power","attempts_left":0,"off_ms":1000}]"#;
     dir.write("fenced.off", owed);
     let _lab = Lab::begin(&dir).await;
     until_written(&dir.join("fenced.off"), "[]").await;

@@ -222,10 +222,13 @@ impl Domain {
     }
 
     pub(crate) fn activity(&self, node: NodeId) -> Activity {
+        let replica = self.group.replica();
+        // A node that was fenced on request stays in the view until its heartbeats time out.
+        let member = self.group.member(node);
         Activity {
             is_being_fenced: self.is_being_fenced(node),
             is_device_needed: self.operations.needs_device_of(&self.group, node),
-            is_running: self.group.member(node).is_some(),
+            is_running: member.is_some_and(|member| !replica.has_ended(node, member.boot)),
         }
     }
 

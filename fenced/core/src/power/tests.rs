@@ -124,20 +124,36 @@ fn an_acknowledged_node_is_not_switched_on_even_by_the_next_daemon() {
     lab.debts = Debts::new(lab.saved.clone());
     lab.activity.is_being_fenced = false;
     lab.advance(0);
+    lab.advance(TIMEOUT_MS);
     assert!(lab.finish(Err("it is off")));
 }
 
 #[test]
-fn the_next_daemon_repeats_an_on_that_the_off_may_overtake() {
+fn the_next_daemon_waits_until_the_off_cannot_overtake_its_on() {
     let mut lab = Lab::switching_off();
     lab.debts = Debts::new(lab.saved.clone());
     lab.activity.is_being_fenced = false;
     lab.advance(1000);
+    lab.advance(TIMEOUT_MS - 1);
+    assert_eq!(lab.jobs, []);
+    lab.advance(1);
     lab.finish(Ok(()));
-    assert_eq!(lab.saved.len(), 1);
-    lab.advance(TIMEOUT_MS);
+    assert_eq!(lab.saved, []);
+}
+
+#[test]
+fn two_nodes_are_switched_on_one_after_the_other() {
+    let mut lab = Lab::switching_off();
+    let other = Switch {
+        node: NodeId(3),
+        ..switch()
+    };
+    lab.feed(Input::SwitchingOff(other.clone(), TIMEOUT_MS));
+    lab.feed(Input::Off(switch()));
+    lab.feed(Input::Off(other));
     lab.finish(Ok(()));
-    assert!(lab.saved.is_empty());
+    lab.finish(Ok(()));
+    assert_eq!(lab.saved, []);
 }
 
 #[test]

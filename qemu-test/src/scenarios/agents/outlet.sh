@@ -3,6 +3,8 @@
 # outlet get|off|on: the power of the lab's n3, behind whichever protocol a device speaks.
 # /lab/fault names the device's fault. The scenario boots the machine.
 cut() {
+	# A client repeats a command whose answer is slow.
+	[ "$(cat /lab/outlet.state)" = on ] || return 0
 	/lab/off n3
 	echo off >/lab/outlet.state
 }

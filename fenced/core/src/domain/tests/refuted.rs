@@ -26,6 +26,21 @@ fn no_daemon_uses_a_refuted_method_against_that_boot() {
 }
 
 #[test]
+fn a_suspension_by_release_0_4_0_applies_to_the_victims_boot() {
+    let mut bus = Bus::three();
+    bus.kill(3);
+    let message = Message::End {
+        node: N3,
+        run: 0,
+        why: String::new(),
+        suspended: [0].into(),
+        boot_id: None,
+    };
+    bus.event(&Event::Message(N2, message));
+    assert!(is_refuted(&bus, N1));
+}
+
+#[test]
 fn the_next_boot_gets_all_methods() {
     let mut bus = refuted();
     bus.kill(3);

@@ -64,7 +64,8 @@ async fn the_next_daemon_switches_on_what_this_one_still_owed() {
     until_written(&dir.join("fenced.off"), "power").await;
     std::fs::remove_file(dir.join("on.hangs")).unwrap();
     assert!(dir.join("off").exists());
-    lab.restart(1).await;
+    lab.cmand.view = (2, &[1, 3]);
+    lab.restart(2).await;
     until_on(&dir).await;
 }
 

@@ -32,8 +32,8 @@ pack() {
 # pack_hooked NAME RELEASE HOOKS: a package that runs the kernel hooks, as Debian's do.
 pack_hooked() {
 	mkdir -p "$1/DEBIAN"
-	printf '#!/bin/sh\ndepmod %s\nexec /etc/kernel/%s/dkms %s\n' "$2" "$3" "$2" \
-		>"$1/DEBIAN/postinst"
+	printf '#!/bin/sh\ndepmod %s\nexec run-parts --exit-on-error --arg=%s /etc/kernel/%s\n' \
+		"$2" "$2" "$3" >"$1/DEBIAN/postinst"
 	chmod +x "$1/DEBIAN/postinst"
 	pack "$1" "${2%%+*}-1"
 }
@@ -64,11 +64,13 @@ silent() {
 	test "$(grep -c 'conclave: WARNING' /tmp/said)" = 0
 }
 
-# warns RELEASE REMEDY ARGUMENTS: apt-get and the login message warn about this kernel only.
+# warns RELEASE REMEDY ARGUMENTS: apt-get succeeds. It and the login message warn about this kernel
+# only.
 warns() {
 	about=$1 remedy=$2
 	shift 2
 	run "$@"
+	test "$status" = 0
 	test "$(sed -n 's/^conclave: WARNING: kernel \([^ ]*\).*/\1/p' /tmp/said)" = "$about"
 	grep -qF "$remedy" /tmp/said
 	/etc/update-motd.d/90-conclave | grep -F "$remedy"
@@ -115,12 +117,11 @@ program rustc 'echo rustc 1.63.0'
 warns "$next" "linux-headers-$next" install ./compilers.deb /mnt/out/conclave-dlm-dkms_*.deb
 warns "$next" "Rust 1.85 or later is missing" install "./linux-headers-$next.deb"
 program rustc 'case $1 in --version) echo rustc 1.100.0 ;; *) echo /tmp ;; esac'
-warns "$next" "and rust-src" install --fix-broken
+warns "$next" "and rust-src" install --reinstall "./linux-headers-$next.deb"
 install -D /dev/null /tmp/lib/rustlib/src/rust/library/core/src/lib.rs
-warns "$next" make.log install --fix-broken
-test "$status" != 0
+warns "$next" make.log install --reinstall "./linux-image-$next.deb"
 echo 'MAKE[0]="cp /tmp/dlm.ko kmod/"' >/etc/dkms/conclave-dlm.conf
-silent install --fix-broken
+silent install --reinstall "./linux-headers-$next.deb"
 echo "$next" >/tmp/running
 
 echo "DKMS: a point release, an upgrade of the module, and unsupported kernels."
@@ -128,11 +129,9 @@ silent install "./linux-image-$later.deb" "./linux-headers-$later.deb"
 silent install --reinstall /mnt/out/conclave-dlm-dkms_*.deb
 echo "$old" >/tmp/running
 warns "$old" "is too old" install "./linux-headers-$old.deb"
-test "$status" = 0
 echo "$later" >/tmp/running
 warns "$realtime" CONFIG_PREEMPT_RT \
 	install "./linux-image-$realtime.deb" "./linux-headers-$realtime.deb"
-test "$status" = 0
 silent remove "linux-image-$realtime"
 
 echo "Secure Boot with an unsigned module."

@@ -46,6 +46,12 @@ const LIMIT: Duration = Duration::from_secs(85);
 const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/fstab etc/lvm etc/systemd \
     etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster --ignore-failed-read";
 
+/// The in-tree module can crash if a try-lock is refused before its system call returns; see
+/// `docs/known-issues.md`. lvmlockd and the tools of OCFS2 send try-locks. So a stock node has one
+/// processor, and runs them in a real-time class, which the kernel's workers cannot overtake.
+const REAL_TIME: [&str; 3] = ["chrt", "--rr", "1"];
+const REAL_TIME_UNIT: &str = "[Service]\nCPUSchedulingPolicy=rr\nCPUSchedulingPriority=1\n";
+
 /// The result of one operation on one node.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
@@ -74,18 +80,22 @@ async fn run(ctx: Ctx) -> Result<()> {
 }
 
 async fn play(ctx: &Ctx, name: &'static str) -> Result<Vec<Outcome>> {
-    let spec = ClusterSpec {
+    let is_stock = name == "stock";
+    let mut spec = ClusterSpec {
         memory_mib: 768,
         shared_disks_mib: vec![1024, 256],
         append: "node.init=systemd systemd.unit=multi-user.target".to_owned(),
         ..ClusterSpec::new(ctx.kind(), 2).with_image().tolerant()
     };
+    if is_stock {
+        spec.cpus = 1;
+    }
     let cluster = ctx.boot(&spec).await?;
     let pair = Pair {
         stack: Stack::new(&cluster, |_| Module::Ours).with_sections("[quorum]\ntwo_node = true\n"),
         log: File::create(cluster.dir().join("operations.log"))?,
         cluster,
-        is_stock: name == "stock",
+        is_stock,
     };
     ctx.timed(name, pair.play()).await
 }
@@ -117,7 +127,8 @@ impl Pair {
     async fn operate(&self, node: &Node, command: &'static str, succeeds: bool) -> Result<Outcome> {
         let ([a, b, _], n1) = (SHARED_DISKS, self.cluster.node(1).address());
         let script = format!("export PATH=/usr/sbin:/usr/bin A={a} B={b} N1={n1}\n{command}");
-        let program = program_of(&["sh", "-ec", &script]);
+        let class: &[&str] = if self.is_stock { &REAL_TIME } else { &[] };
+        let program = program_of(&[class, &["sh", "-ec", &script]].concat());
         let ran = node.run(program, LIMIT).await?;
         let outcome = Outcome {
             command,
@@ -172,6 +183,10 @@ impl Pair {
         for (path, text) in [
             ("/etc/corosync/corosync.conf", corosync),
             ("/etc/dlm/dlm.conf", dlm_conf(&self.cluster)),
+            (
+                "/etc/systemd/system/lvmlockd.service.d/real-time.conf",
+                REAL_TIME_UNIT.to_owned(),
+            ),
         ] {
             node.write_file(path, text.as_bytes(), 0o644).await?;
         }

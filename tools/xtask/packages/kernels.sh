@@ -10,6 +10,8 @@ config=/etc/cluster/cluster.toml
 mkdir -p /tmp/debs /boot
 cd /tmp/debs || exit
 dpkg-deb --fsys-tarfile "$module" | tar -xO --wildcards '*/dlm.ko' >/tmp/dlm.ko
+# Like the real in-tree module, its stand-in has no version. DKMS compares the versions.
+LC_ALL=C sed 's/version=conclave/comment=stand-in/' /tmp/dlm.ko >/tmp/in-tree.ko
 
 # The host name and the running kernel are those of a node.
 cat >/usr/local/bin/uname <<'END'
@@ -41,7 +43,7 @@ pack_hooked() {
 # kernel RELEASE [OPTION]: makes linux-image-RELEASE.deb and linux-headers-RELEASE.deb.
 kernel() {
 	mkdir -p "linux-image-$1/boot" "linux-headers-$1/usr/lib/modules/$1/build/include"
-	install -D /tmp/dlm.ko "linux-image-$1/usr/lib/modules/$1/kernel/fs/dlm/dlm.ko"
+	install -D /tmp/in-tree.ko "linux-image-$1/usr/lib/modules/$1/kernel/fs/dlm/dlm.ko"
 	: >"linux-image-$1/boot/vmlinuz-$1"
 	printf 'CONFIG_%s=y\n' X86_64 CONFIGFS_FS CRYPTO_LIB_CHACHA20POLY1305 ${2:+"$2"} \
 		>"linux-headers-$1/usr/lib/modules/$1/build/.config"

@@ -24,6 +24,10 @@ const LONGEST: Duration = Duration::from_secs(8);
 /// By this time after the start of an outage, both stacks have fenced a node that they evict.
 const FENCED_BY: Duration = Duration::from_secs(12);
 
+/// The in-tree module warns in this function when it sends to a node that was evicted, and GFS2 may
+/// then panic. The stock dlm_controld closes that connection before it stops the lockspace.
+const SENT_TO_EVICTED_NODE: &str = "dlm_midcomms_get_mhandle";
+
 /// Finds the limit. `trial` runs [`survives`] on a new cluster.
 pub(super) async fn search(
     size: Size,
@@ -33,7 +37,11 @@ pub(super) async fn search(
     let mut fatal = LONGEST;
     for _ in 0..size.pick(6, 1) {
         let length = (survived + fatal) / 2;
-        if trial(length).await? {
+        let is_survived = match trial(length).await {
+            Err(error) if format!("{error:#}").contains(SENT_TO_EVICTED_NODE) => false,
+            result => result?,
+        };
+        if is_survived {
             survived = length;
         } else {
             fatal = length;
@@ -73,4 +81,33 @@ pub(super) async fn survives(sample: &StackSample<'_>, length: Duration) -> Resu
     let write = format!("echo alive | dd of={MOUNT}/load.n1 conv=notrunc,fsync");
     cluster.node(VICTIM).sh(&write).await?.ok()?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    /// Searches a cluster whose kernel prints `warning` after an outage of more than 5 s.
+    async fn search_with(warning: &str) -> Result<Duration> {
+        let trial = async |length| {
+            if length <= Duration::from_secs(5) {
+                return Ok(true);
+            }
+            Err(anyhow!("console of n2: WARNING: {warning}").context("logs in here"))
+        };
+        search(Size::Full, trial).await
+    }
+
+    #[tokio::test]
+    async fn a_message_to_an_evicted_node_counts_as_not_survived() {
+        let limit = search_with("at dlm_midcomms_get_mhandle+0xa2/0x310 [dlm]").await;
+        assert_eq!(limit.unwrap().as_millis(), 5031);
+    }
+
+    #[tokio::test]
+    async fn any_other_warning_gives_no_figure() {
+        assert!(search_with("at gfs2_withdraw+0x10/0x80").await.is_err());
+    }
 }

@@ -148,18 +148,25 @@ async fn matches(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The other node has to say that it has the disk, too: its udev would.
+/// The other node confirms the disk when its kernel asks, as its udev rule would. An earlier
+/// `--cluster-confirm` would erase the superblock that the first node is about to import.
 async fn add_a_disk(first: &Node, second: &Node) -> Result<()> {
+    let monitor = ["udevadm", "monitor", "--kernel", "--property"];
+    let uevents = second.spawn_argv("uevents", &monitor)?;
+    let is_listening = |line: &str| line.starts_with("KERNEL - ");
+    uevents.wait_for_line(STEP_LIMIT, is_listening).await?;
     let add = format!("mdadm --manage /dev/md0 --add {THREE}");
     let confirm = async {
+        let is_request = |line: &str| line == "EVENT=ADD_DEVICE";
+        uevents.wait_for_line(STEP_LIMIT, is_request).await?;
         let confirm = format!("mdadm --manage /dev/md0 --cluster-confirm 2:{THREE}");
-        second.wait_for_sh(&confirm, STEP_LIMIT).await
+        step(second, &confirm).await
     };
-    let (added, _) = tokio::try_join!(step(first, &add), confirm)?;
+    tokio::try_join!(step(first, &add), confirm)?;
     for node in [first, second] {
         let has = "mdadm --detail /dev/md0 | grep -q 'Total Devices : 3'";
         let waited = node.wait_for_sh(has, STEP_LIMIT).await;
         waited.with_context(|| format!("{} has no third disk", node.name()))?;
     }
-    Ok(added)
+    Ok(())
 }

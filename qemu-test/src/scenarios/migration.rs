@@ -54,6 +54,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// The library that Debian 13's `dlm_stonith` cannot load.
 const LIBRARY: &str = "libstonithd.so.26";
 
+/// The remedy of `docs/known-issues.md` for a stock dlm_controld that misses SIGTERM.
+const NO_HELPER: &str = "mkdir -p /etc/dlm && echo enable_helper=0 >>/etc/dlm/dlm.conf";
+
 /// The setting of `docs/lvm.md`.
 const USE_LVMLOCKD: &str = "echo 'global { use_lvmlockd = 1 }' >>/etc/lvm/lvmlocal.conf";
 
@@ -99,6 +102,7 @@ impl Migration {
         let [n1, n2, n3] = [1, 2, 3].map(|id| self.site.install(cluster.node(id), &config));
         tokio::try_join!(n1, n2, n3)?;
         self.on_all(USE_LVMLOCKD).await?;
+        self.on_all(NO_HELPER).await?;
         self.on_all("systemctl start corosync").await?;
         wait_for_full_ring(cluster).await?;
         sh(cluster.node(1), "modprobe dlm").await?;

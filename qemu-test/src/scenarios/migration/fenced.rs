@@ -61,6 +61,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         let script = format!("echo '{config}' >/etc/corosync/corosync.conf");
         walkthrough::start_systemd(node, &script).await?;
         follow_journal(node).await?;
+        sh(node, super::NO_HELPER).await?;
         let script = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
             modprobe dlm; systemctl start corosync";
         sh(node, script).await

@@ -228,6 +228,15 @@ const WITHDRAW: &str = "cd /sys/fs/gfs2/conclave:shared
     case $(uname -r) in 5.* | 6.1.* | 6.12.*) echo 1 >lock_module/withdraw ;; esac
     echo 1 >withdraw";
 
+/// The GFS2 of Linux 6.1 deadlocks if its quota thread holds a lock at a withdrawal. This stops the
+/// thread's passes, which are a second apart, and waits until it has slept through two of them.
+const IDLE_QUOTAD: &str = r#"case $(uname -r) in 6.1.*) ;; *) exit ;; esac
+    cd /sys/fs/gfs2/conclave:shared/tune
+    echo 3600 >statfs_quantum && echo 3600 >quota_quantum || exit
+    status=/proc/$(pgrep gfs2_quotad)/status
+    until before=$(cat $status) && sleep 2 && test "$before" = "$(cat $status)" &&
+        grep -q 'S (sleeping)' $status; do :; done"#;
+
 /// Lines of a load after which it is under way.
 const UNDER_WAY: &str = "wrote 20";
 
@@ -533,6 +542,7 @@ impl Mounted {
         let load = self.load_all_but(id).await?;
         self.forget_journals(id).await?;
         let node = self.cluster.node(id);
+        step(node, IDLE_QUOTAD).await?;
         step(node, WITHDRAW).await?;
         self.is_replayed(id).await?;
         for writer in &load {

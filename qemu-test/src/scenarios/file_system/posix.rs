@@ -7,6 +7,7 @@ use anyhow::Result;
 use anyhow::ensure;
 use nix::sys::signal::Signal;
 
+use super::IDLE_QUOTAD;
 use super::LOCKED;
 use super::Mounted;
 use super::WITHDRAW;
@@ -371,6 +372,7 @@ impl Mounted {
     async fn leave_with_delegations(&self) -> Result<()> {
         let node = self.cluster.node(1);
         for withdraws in [false, true] {
+            step(node, IDLE_QUOTAD).await?;
             let (one, two) = (self.client(1).await?, self.client(2).await?);
             self.delegate(1, &one).await?;
             one.expect("lock wr 0 1", "locked 0").await?;

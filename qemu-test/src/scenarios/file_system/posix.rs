@@ -92,9 +92,14 @@ impl Mounted {
 
     /// Runs `body` while the dlm_controld of node 1 is stopped.
     pub(super) async fn stalled(&self, body: impl Future<Output = Result<()>>) -> Result<()> {
-        step(self.cluster.node(1), "kill -STOP $(pidof dlm_controld)").await?;
+        let node = self.cluster.node(1);
+        step(node, "kill -STOP $(pidof dlm_controld)").await?;
+        // Until the main thread has taken the signal, another one still answers requests.
+        let is_stopped =
+            "! grep State: /proc/$(pidof dlm_controld)/task/*/status | grep -v stopped";
+        node.wait_for_sh(is_stopped, STEP_LIMIT).await?;
         body.await?;
-        step(self.cluster.node(1), "kill -CONT $(pidof dlm_controld)").await
+        step(node, "kill -CONT $(pidof dlm_controld)").await
     }
 
     /// Keeps the file busy until it is delegated to the client's node.

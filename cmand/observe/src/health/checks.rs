@@ -70,7 +70,7 @@ checks! {
     FENCE_FALSE_SUCCESS: Critical, "correct the node's plug, and check shared storage";
     WATCHDOG_LEASE: Critical, "run `fence_tool watchdog status`; this node may be reset";
     LOCKSPACE_BLOCKED: Critical, "restore quorum or complete the fencing; see `dlm_tool ls`";
-    FS_WITHDRAWN: Critical, "read the kernel log and repair the cause; then unmount and mount again";
+    FS_WITHDRAWN: Critical, "read the kernel log and repair the cause; then reboot the node";
     STORAGE_UNPROTECTED: Critical, "run `fence_tool storage status`; fencing would fail";
     STORAGE_STALLED: Critical, "restore the node's paths to the LUN, or fence the node";
     DRBD_UNFENCED: Critical, "set `fencing resource-and-stonith` and a fence-peer handler";

@@ -38,6 +38,14 @@ impl AnyStack {
         }
     }
 
+    /// Stops the daemons of one node cleanly, and leaves its modules loaded.
+    pub async fn stop_daemons(&self, id: u32) -> Result<()> {
+        match self {
+            AnyStack::Ours(stack) => stack.stop_daemons(id).await,
+            AnyStack::Distribution(distribution) => distribution.stop_daemons(id).await,
+        }
+    }
+
     /// Ends the daemons of all nodes in good order and unloads the lock managers.
     pub async fn stop(&self) -> Result<()> {
         match self {

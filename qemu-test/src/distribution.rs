@@ -183,6 +183,13 @@ impl Distribution {
             .with_context(|| format!("nothing was started on n{id}"))
     }
 
+    /// Stops the daemons of one node cleanly, and leaves its modules loaded.
+    pub async fn stop_daemons(&self, id: u32) -> Result<()> {
+        let daemons = self.daemons(id)?;
+        stop_dlm_controld(&daemons.dlm_controld).await?;
+        daemons.corosync.stop(STEP_LIMIT).await.map(drop)
+    }
+
     /// Ends the daemons of all nodes in good order and unloads the lock manager.
     pub async fn stop(&self) -> Result<()> {
         for node in self.cluster.nodes() {

@@ -336,12 +336,18 @@ impl Stack {
 
     /// The same on one node.
     pub async fn stop_on(&self, id: u32) -> Result<()> {
+        self.stop_daemons(id).await?;
+        self.cluster.node(id).sh(Module::UNLOAD).await?.ok()?;
+        Ok(())
+    }
+
+    /// Stops the daemons of one node cleanly, and leaves its modules loaded.
+    pub async fn stop_daemons(&self, id: u32) -> Result<()> {
         let daemons = self.daemons(id)?;
         let others = [&daemons.dlm_controld, &daemons.fenced, &daemons.cmand];
         for daemon in daemons.groupd.iter().chain(others) {
             daemon.stop(STEP_LIMIT).await?;
         }
-        self.cluster.node(id).sh(Module::UNLOAD).await?.ok()?;
         Ok(())
     }
 

@@ -299,6 +299,7 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     }
     if let Some(id) = plan.withdraws {
         ctx.timed("withdraw", all.withdraw(id)).await?;
+        ctx.timed("reboot", all.reboot_withdrawn(id)).await?;
         all.write_and_compare("withdrawn").await?;
     }
     if ctx.is_kept() {
@@ -311,12 +312,6 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     }
     if ctx.kind() == Kind::Kasan {
         // KASAN merges no caches, so GFS2 cannot be unloaded without a warning: see above.
-        return Ok(());
-    }
-    let release = all.cluster.node(1).sh("uname -r").await?.ok()?.text();
-    if plan.withdraws.is_some() && release.starts_with("6.12.") {
-        // This GFS2 leaks the transaction that is open at a withdrawal, even with `lock_nolock`,
-        // and then warns when it is unloaded.
         return Ok(());
     }
     all.control.stop().await
@@ -536,7 +531,7 @@ impl Mounted {
     }
 
     /// GFS2 of a node finds itself damaged and gives up its locks: the others replay its journal,
-    /// and go on. Nobody is fenced, and it can mount again.
+    /// and go on. Nobody is fenced.
     async fn withdraw(&self, id: u32) -> Result<()> {
         let resets = self.resets();
         let load = self.load_all_but(id).await?;
@@ -550,9 +545,26 @@ impl Mounted {
         }
         end_all(load).await?;
         ensure!(self.resets() == resets, "somebody was fenced");
-        let unmount = format!("umount {MOUNT}");
-        node.wait_for_sh(&unmount, STEP_LIMIT).await?;
-        self.mount(id).await
+        Ok(())
+    }
+
+    /// Reboots a node whose GFS2 has withdrawn, as the manual says. Nobody is fenced.
+    ///
+    /// A new mount without a reboot is unsafe, even with `lock_nolock`. On Linux 6.12, a withdrawal
+    /// empties the active items list (AIL) without the log flush lock, so a concurrent flush can
+    /// add to that list afterwards. Its glocks are then freed with their entries, and only the
+    /// slab's constructor resets them. A mount that reuses such a glock withdraws too, or revokes
+    /// a block that it still needs in the journal.
+    async fn reboot_withdrawn(&self, id: u32) -> Result<()> {
+        let resets = self.resets();
+        let node = self.cluster.node(id);
+        node.wait_for_sh(&format!("umount {MOUNT}"), STEP_LIMIT)
+            .await?;
+        self.control.stop_daemons(id).await?;
+        node.reset().await?;
+        self.rejoin(id).await?;
+        ensure!(self.resets() == resets, "the reboot got a node fenced");
+        Ok(())
     }
 
     /// How often a node was reset by a fence agent.
@@ -584,11 +596,11 @@ impl Mounted {
         }
     }
 
-    /// The fenced node has been reset: it boots, joins and mounts as if nothing had been.
-    async fn rejoin(&self, victim: u32) -> Result<()> {
-        self.cluster.node(victim).wait_until_up().await?;
-        self.control.start_on(victim).await?;
-        self.mount(victim).await
+    /// A node that has been reset boots, joins and mounts.
+    async fn rejoin(&self, id: u32) -> Result<()> {
+        self.cluster.node(id).wait_until_up().await?;
+        self.control.start_on(id).await?;
+        self.mount(id).await
     }
 }
 

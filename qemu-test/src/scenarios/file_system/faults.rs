@@ -50,7 +50,9 @@ s = socket(AF_NETLINK, SOCK_DGRAM, 15)
 for _ in range(100): s.sendto(b\"online@/kernel/dlm/shared\" + bytes(60000), (0, 1))'";
 
 async fn run(ctx: Ctx) -> Result<()> {
-    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    // GFS2 is unloaded; see `file_system::run`.
+    spec.append = "slab_merge".to_owned();
     let cluster = ctx.boot(&spec.with_shared_disk(DISK_MIB)).await?;
     let module = |id| match id {
         IN_TREE => Module::InTree,
@@ -80,7 +82,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     all.write_and_compare("after").await?;
     ensure!(all.resets() == 0, "somebody was fenced");
     all.unmount_all().await?;
-    all.check().await
+    all.check().await?;
+    // A withdrawal must leave nothing in the module that prevents or spoils its unloading.
+    stack.stop().await
 }
 
 /// Restarts dlm_controld with the smallest receive buffer.

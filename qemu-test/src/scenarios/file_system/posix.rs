@@ -374,6 +374,9 @@ impl Mounted {
     }
 
     /// Neither an unmount nor a withdrawal leaves a busy inode or a stale delegation.
+    ///
+    /// The withdrawn node needs no [reboot](Self::reboot_withdrawn): it has written nothing since
+    /// it mounted, so no log flush can race with the withdrawal.
     async fn leave_with_delegations(&self) -> Result<()> {
         let node = self.cluster.node(1);
         for withdraws in [false, true] {

@@ -34,11 +34,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const LIMIT: Duration = Duration::from_secs(400);
 
-/// Leaves about 80 MB of memory. GFS2 can pin as much as its journal of 32 MiB holds.
-const FILL: &str = "mkdir /tmp/fill && mount -t ramfs none /tmp/fill && \
-    dd if=/dev/zero of=/tmp/fill/it bs=1M count=$(awk '/MemAvailable/ {print int($2 / 1024) - 80}' \
-    /proc/meminfo)";
-
 async fn run(ctx: Ctx) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3)
         .with_image()
@@ -158,17 +153,32 @@ async fn pressure(node: &Node, peer: &Node) -> Result<()> {
         let is_resident = format!("grep 'VmLck:.*[1-9]' /proc/$(pidof {daemon})/status");
         step(node, &is_resident).await?;
     }
-    step(node, FILL).await?;
-    tokio::try_join!(
-        fsload(node, "stat", "theirs", FILES),
-        fsload(node, "create", "many", FILES)
-    )?;
-    fsload(node, "stat", "many", FILES).await?;
+    let load = async {
+        tokio::try_join!(
+            fsload(node, "stat", "theirs", FILES),
+            fsload(node, "create", "many", FILES)
+        )?;
+        fsload(node, "stat", "many", FILES).await
+    };
+    while_reclaiming(node, load).await?;
     let cached: u64 = step(node, "grep -c ' n:5/' /sys/kernel/debug/gfs2/*/glocks")
         .await?
         .parse()?;
     ensure!(cached < 2 * FILES, "all {cached} inodes fit into memory");
-    step(node, "umount /tmp/fill").await.map(drop)
+    Ok(())
+}
+
+/// Keeps reclaim busy during `load` by reading the disk, which is larger than the node's memory.
+///
+/// Pinning memory instead can hang GFS2 on Linux 7.3, which leaks the pages that it reads. Once no
+/// clean page is left, a transaction waits for kswapd, which cannot evict inodes until it ends.
+async fn while_reclaiming(node: &Node, load: impl Future<Output = Result<()>>) -> Result<()> {
+    let read = format!("until test -e /tmp/done; do cat {DISK} >/dev/null || exit; done");
+    let load_then_stop = async {
+        load.await?;
+        step(node, "touch /tmp/done").await
+    };
+    tokio::try_join!(step(node, &read), load_then_stop).map(drop)
 }
 
 /// The guesses, hits, conflicts and expired guesses of a node.

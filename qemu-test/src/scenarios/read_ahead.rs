@@ -164,7 +164,7 @@ async fn pressure(node: &Node, peer: &Node) -> Result<()> {
     let cached: u64 = step(node, "grep -c ' n:5/' /sys/kernel/debug/gfs2/*/glocks")
         .await?
         .parse()?;
-    ensure!(cached < 2 * FILES, "all {cached} inodes fit into memory");
+    ensure!(cached < FILES * 3 / 2, "reclaim left {cached} inodes");
     Ok(())
 }
 

@@ -15,18 +15,19 @@ mod v0_1_0;
 mod v0_2_0;
 mod v0_3_0;
 mod v0_4_0;
+mod v0_5_0;
 
 use std::path::Path;
 use std::path::PathBuf;
 
 /// The supported releases, oldest first.
-const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Their two-node clusters with a witness and a poison-pill disk.
-const PAIRS: [&str; 3] = [v0_2_0::PAIR, v0_3_0::PAIR, v0_4_0::PAIR];
+const PAIRS: [&str; 4] = [v0_2_0::PAIR, v0_3_0::PAIR, v0_4_0::PAIR, v0_5_0::PAIR];
 
 /// Their four-node clusters of which one half has failed.
-const HALVES: [&str; 2] = [v0_3_0::HALF, v0_4_0::HALF];
+const HALVES: [&str; 3] = [v0_3_0::HALF, v0_4_0::HALF, v0_5_0::HALF];
 
 fn fixture(release: &str, name: &str) -> PathBuf {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");

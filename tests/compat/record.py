@@ -36,7 +36,7 @@ PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "buf
 # Run on the restarted n1. The tests repeat them on the same stored state.
 COMMANDS = [
     "cman_tool status", "cman_tool nodes", "cman_tool links", "cman_tool version",
-    "cman_tool dump", "cman_tool quorum what-if", "cman_tool quorum --what-if",
+    "cman_tool dump", "cman_tool quorum what-if",
     "cman_tool config check cluster.toml --node n1", "cman_tool config diff cluster.toml",
     "cman_tool config check missing.toml", "cman_tool nodes -n n9", "cman_tool nonsense",
     "fence_tool ls -n", "fence_tool history", "fence_tool plan n4", "fence_tool why n1",
@@ -48,6 +48,7 @@ COMMANDS = [
     "cman_tool maintenance begin --for 16m",
     "fence_tool storage status",
     "cman_tool init beta a=192.0.2.1 b=192.0.2.2 --agent fence_power --each plug=a,b --output beta",
+    "cman_tool node list",
 ]
 # Run on the stored files of the pair, without daemons.
 PAIR_COMMANDS = ["witnessd list --state witness", "fence_tool disk list pills"]
@@ -395,6 +396,7 @@ def record_ssh(out):
             (out / "drill").mkdir()
             shutil.copyfile(WORK / "n3/etc/cluster/cluster.toml", out / "drill/cluster.toml")
             shutil.copyfile(WORK / "n3/lib/cluster/drill.json", out / "drill/drill.json")
+            shutil.copyfile(WORK / "fenced.off", out / "drill/fenced.off")
     calls = {}
     for path in sorted(WORK.glob("ssh/*.request")):
         request, reply = path.read_text().strip(), path.with_suffix(".reply").read_text().strip()

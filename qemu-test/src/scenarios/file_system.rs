@@ -30,6 +30,7 @@ pub(super) use self::posix::GFS2_POSIX;
 pub(super) use self::upgrade::UPGRADE;
 pub(super) use self::upgrade_pair::UPGRADE_0_3_0;
 pub(super) use self::upgrade_pair::UPGRADE_0_4_0;
+pub(super) use self::upgrade_pair::UPGRADE_0_5_0;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;

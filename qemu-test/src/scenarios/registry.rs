@@ -260,7 +260,9 @@ registry! {
         &["cmand/witness", "fenced/watchdog"];
     Platforms 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
-    Full 100 file_system::UPGRADE_0_4_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+    Platforms 100 file_system::UPGRADE_0_4_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+        &["cmand/witness", "fenced/watchdog"];
+    Full 100 file_system::UPGRADE_0_5_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
     Full 75 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full 100 systemd::EXPELLED guards UNITS;

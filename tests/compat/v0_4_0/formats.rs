@@ -16,14 +16,17 @@ use super::RELEASE;
 use crate::fixture;
 use crate::node::Node;
 use crate::v0_2_0::config::parse;
+use crate::v0_5_0;
 
 #[test]
 fn a_drill_still_proves_the_fencing_of_its_node() {
-    let config = parse(DRILL, "cluster.toml");
-    let file = fs::read(fixture(DRILL, "drill.json")).unwrap();
-    let proof_of = |id| Proof::of(&config, config.node(id).unwrap(), &file);
-    assert!(proof_of(3).unwrap().has_passed);
-    assert_eq!(proof_of(2), None);
+    for drill in [DRILL, v0_5_0::DRILL] {
+        let config = parse(drill, "cluster.toml");
+        let file = fs::read(fixture(drill, "drill.json")).unwrap();
+        let proof_of = |id| Proof::of(&config, config.node(id).unwrap(), &file);
+        assert!(proof_of(3).unwrap().has_passed);
+        assert_eq!(proof_of(2), None);
+    }
 }
 
 /// A node that derived other keys would take its cluster's LUNs for another cluster's.
@@ -39,10 +42,15 @@ fn the_keys_on_luns_belong_to_the_same_nodes() {
 
 #[test]
 fn the_record_of_corosyncs_files_identifies_a_retired_key() {
-    let mut node = Node::new(COROSYNC);
+    refuse_retired_key(COROSYNC);
+    refuse_retired_key(v0_5_0::COROSYNC);
+}
+
+fn refuse_retired_key(files: &str) {
+    let mut node = Node::new(files);
     node.start("cmand");
     node.wait_for_quorum();
-    let restore = |from, to| fs::copy(fixture(COROSYNC, from), node.file(to)).unwrap();
+    let restore = |from, to| fs::copy(fixture(files, from), node.file(to)).unwrap();
     restore(".conclave-applied", ".conclave-applied");
     restore("corosync.conf", "corosync.conf");
     restore("retired.key", "authkey");

@@ -4,7 +4,7 @@
 # cargo downloads the crates of Cargo.lock; an offline builder needs `cargo vendor` first.
 
 Name:           conclave
-Version:        0.5.0
+Version:        0.6.0
 Release:        1%{?dist}
 Summary:        Lockspace control for clusters with shared storage
 License:        GPL-2.0-only
@@ -232,6 +232,9 @@ fi
 %{_libexecdir}/%{name}/bindgen
 
 %changelog
+* Sat Jan 09 2027 Conclave packagers <packagers@conclave.invalid> - 0.6.0-1
+- See CHANGELOG.md.
+
 * Mon Jan 04 2027 Conclave packagers <packagers@conclave.invalid> - 0.5.0-1
 - See CHANGELOG.md.
 

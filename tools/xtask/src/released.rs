@@ -38,7 +38,7 @@ pub(crate) struct Release {
     port: &'static str,
 }
 
-pub(crate) const RELEASES: [Release; 4] = [
+pub(crate) const RELEASES: [Release; 5] = [
     Release {
         version: "0.1.0",
         commit: "dfd1a6e830324458a696c96ed2dd322a68101f7b",
@@ -64,6 +64,13 @@ pub(crate) const RELEASES: [Release; 4] = [
         version: "0.4.0",
         commit: "6ec21475508ecc8fa01499d747d640483abb5308",
         scenario: "upgrade-0.4.0",
+        programs: PRODUCT.split_at(10).0,
+        port: "",
+    },
+    Release {
+        version: "0.5.0",
+        commit: "0ec488239fc4305403ec90cf978d7c7b98483fba",
+        scenario: "upgrade-0.5.0",
         programs: PRODUCT.split_at(10).0,
         port: "",
     },

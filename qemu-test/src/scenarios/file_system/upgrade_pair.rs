@@ -59,6 +59,13 @@ pub(in crate::scenarios) const UPGRADE_0_4_0: Scenario = Scenario {
     ..UPGRADE_PAIR
 };
 
+pub(in crate::scenarios) const UPGRADE_0_5_0: Scenario = Scenario {
+    name: "upgrade-0.5.0",
+    about: "release 0.5.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
+    run: |ctx| Box::pin(run(ctx, Version("0.5.0"))),
+    ..UPGRADE_PAIR
+};
+
 const BOTH: [u32; 2] = [1, 2];
 const WITNESS: u32 = 3;
 const RECORDS: &str = "/run/witness";

@@ -3,8 +3,6 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave::Error;
@@ -358,7 +356,10 @@ impl Lock {
     fn next_token(&self, py: Python<'_>, timeout: Option<f64>) -> Result<Call> {
         let in_use = self.in_use(py)?;
         if in_use.is_of_other_block {
-            log_token_of_other_block(py, &self.settings()?.name())?;
+            // A call that is late for its own block would get the next holder's token.
+            let reason = "the lock is held by the `with` block of another thread or task; take \
+                          the token from the object of `with lock as held`";
+            return Err(Error::Misuse { reason }.into());
         }
         in_use.held.token(timeout)
     }
@@ -385,22 +386,6 @@ impl Settings {
         let reason = format!("the lock {name:?} is still in use after {timeout} s");
         Err(Timeout::new_err(reason).into())
     }
-}
-
-/// Logs once in each process. A Python warning would not do, because a filter can make it raise.
-fn log_token_of_other_block(py: Python<'_>, name: &str) -> PyResult<()> {
-    static IS_LOGGED: AtomicBool = AtomicBool::new(false);
-    if IS_LOGGED.swap(true, Ordering::Relaxed) {
-        return Ok(());
-    }
-    let message = "a token of the lock %r comes from the `with` block of another thread or task, \
-                   so a late call could get the next holder's token; use the object of \
-                   `with lock as held` instead of the lock";
-    let logger = py
-        .import("logging")?
-        .call_method1("getLogger", ("conclave",))?;
-    logger.call_method1("warning", (message, name))?;
-    Ok(())
 }
 
 /// Whether a subclass, or a patch of the class or of the object, has replaced a method of `Lock`.

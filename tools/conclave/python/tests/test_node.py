@@ -155,7 +155,7 @@ class Node(unittest.TestCase):
         lock = Lock(self.space, "w")
         with ThreadPoolExecutor(1) as second, ThreadPoolExecutor(1) as helper:
             with lock as held:
-                tokens = [helper.submit(it.token).result() for it in (held, lock)]
+                tokens = [helper.submit(held.token).result(), lock.token()]
             second.submit(lock.acquire).result()
             self.assertGreater(second.submit(lock.token).result(), max(tokens))
             for call in held.check, held.token, held.release:
@@ -180,8 +180,8 @@ class Node(unittest.TestCase):
                 self.assertFalse(lock.acquire(blocking=False))
                 self.assert_usable(lock)
                 lock.release()
-            with lock:
-                one.submit(self.assert_usable, lock).result()
+            with lock as held:
+                one.submit(self.assert_usable, held).result()
 
         async def main():
             async with lock:
@@ -212,31 +212,27 @@ class Node(unittest.TestCase):
         asyncio.run(main())
         self.assertTrue(self.is_free("readers"))
 
-    def test_a_token_from_the_block_of_another_caller_is_logged_once(self):
-        script = """if True:
-            import conclave, logging, sys
-            from concurrent.futures import ThreadPoolExecutor
-            logging.basicConfig(stream=sys.stdout)
-            lock, pool = conclave.Lock(conclave.Lockspace("apps"), "log"), ThreadPoolExecutor(1)
-            pool.submit(lock.acquire).result()
-            lock.token()
-            lock.release()
-            with lock as held:
+    def test_no_token_comes_from_the_block_of_another_caller(self):
+        lock = Lock(self.space, "job")
+
+        def block():
+            with lock:
                 lock.token()
-                pool.submit(held.token).result()
-                pool.submit(lock.check).result()
-                print("quiet so far")
-                for _ in range(2):
-                    pool.submit(lock.token).result()"""
-        output = subprocess.check_output([sys.executable, "-W", "error", "-c", script], text=True)
-        self.assertRegex(output, r"\Aquiet so far\nWARNING:conclave:.*'log'.*\n\Z")
+
+        with ThreadPoolExecutor(1) as former:
+            former.submit(block).result()
+            with lock as held:
+                self.assertRaises(conclave.Misuse, former.submit(lock.token).result)
+                former.submit(held.token).result()
+                former.submit(lock.check).result()
+                self.assertFalse(former.submit(lock.wait_lost, 0).result())
 
     def test_a_task_that_outlasts_its_parents_block_gets_no_token(self):
         lock = Lock(self.space, "x")
 
         async def main():
             async with lock as held:
-                await asyncio.to_thread(lock.token)
+                await asyncio.to_thread(held.token)
                 late = asyncio.create_task(ask(held, is_next := asyncio.Event()))
             await lock.acquire_async()
             await asyncio.create_task(lock.token_async())

@@ -29,7 +29,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade scenarios build earlier releases.
+          # The upgrade scenarios build the last release.
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"

@@ -33,10 +33,8 @@ pub(crate) enum Command {
     /// A liveness probe, with the token that identifies its result.
     Probe(Caller, u64, NodeId, Option<BootId>),
     Change(CoreCall<Config>),
-    /// Broadcasts an encoded account of a failure, if all members can read it.
-    Account(Vec<u8>),
-    /// Multicast this node's health warnings.
-    Warnings(Vec<u8>),
+    /// Broadcasts an encoded account of a failure, or this node's health warnings.
+    Tell(Vec<u8>),
     Claim(TokenClaim),
     Kernel(Finding),
     Priorities(Priorities),

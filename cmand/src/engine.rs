@@ -63,12 +63,6 @@ const WAIT_MS_MAX: u64 = 1000;
 /// which is a system call on some machines. It ends late by the length of a turn, at most this.
 const SHORT_WAIT_MS: u64 = 32;
 
-/// The first protocol whose nodes can read accounts of failures.
-const ACCOUNT_PROTOCOL: u16 = 3;
-
-/// The same for each other's health warnings.
-const WARNINGS_PROTOCOL: u16 = 4;
-
 /// Starts the thread. It ends when the [`Commands`] are dropped.
 ///
 /// # Errors
@@ -290,8 +284,10 @@ impl Thread {
                 // Fails only when the membership has ended already.
                 let _ = core.fail_group(now, &group, outputs);
             }
-            Command::Account(payload) => tell(core, now, ACCOUNT_PROTOCOL, &payload, outputs),
-            Command::Warnings(payload) => tell(core, now, WARNINGS_PROTOCOL, &payload, outputs),
+            Command::Tell(payload) => {
+                // Fails only when the membership has ended.
+                let _ = core.tell(now, &payload, outputs);
+            }
             Command::Claim(claim) => {
                 if let Err(denial) = core.claim(now, claim, outputs) {
                     outputs.notice(Notice::Unsent(claim, denial));
@@ -353,14 +349,6 @@ impl Thread {
             }
             self.outputs.notice(Notice::Outcome(outcome));
         }
-    }
-}
-
-/// Multicasts a payload, if all members have the protocol that it needs.
-fn tell(core: &mut Core, now: Instant, protocol: u16, payload: &[u8], outputs: &mut Outputs) {
-    if core.status(now).protocol >= protocol {
-        // Fails only when the membership has ended.
-        let _ = core.tell(now, payload, outputs);
     }
 }
 

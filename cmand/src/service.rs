@@ -267,8 +267,8 @@ impl Service<'_> {
                 let answer_ms = self.config().cluster.answer_ms;
                 self.groups.ping(&self.ports, &self.subscribers, answer_ms);
             }
-            Some(account) = self.timelines.next() => self.ports.core.put(Command::Account(account)),
-            Some(warnings) = self.peers.next() => self.ports.core.put(Command::Warnings(warnings)),
+            Some(account) = self.timelines.next() => self.ports.core.put(Command::Tell(account)),
+            Some(warnings) = self.peers.next() => self.ports.core.put(Command::Tell(warnings)),
             () = sleep_until(Some(self.disk_check.due())) => {
                 self.disk_check.start(&self.setup.memory);
             }
@@ -398,8 +398,7 @@ impl Service<'_> {
             | Request::RoundTrips
             | Request::AcceptConfig
             | Request::Maintenance { .. }
-            | Request::PillLease { .. }
-            | Request::Lease { .. } => {
+            | Request::PillLease { .. } => {
                 ports.forward(caller, request);
             }
             Request::KeepOut { .. } | Request::Unblock => ports.accept(caller, request),

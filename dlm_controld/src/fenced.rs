@@ -103,12 +103,10 @@ impl Fenced {
         )
     }
 
-    /// From now on this node is to be fenced when this daemon ends, as so many lockspaces run here;
-    /// with none no longer.
-    pub(crate) async fn fence_when_gone(&mut self, lockspaces: u32) {
-        let reason = (lockspaces > 0).then(|| EXIT_REASON.to_owned());
-        self.send(&Request::FenceWhenGone { reason, lockspaces })
-            .await;
+    /// From now on this node is to be fenced when this daemon ends, if it has lockspaces.
+    pub(crate) async fn fence_when_gone(&mut self, has_lockspaces: bool) {
+        let reason = has_lockspaces.then(|| EXIT_REASON.to_owned());
+        self.send(&Request::FenceWhenGone { reason }).await;
     }
 
     /// Says something. While fenced is gone it is lost: accusations are repeated, and questions are

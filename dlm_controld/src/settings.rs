@@ -15,6 +15,7 @@ use cluster_rt::config::Config;
 use cluster_rt::config::IdentityError;
 use cluster_rt::exit;
 use cluster_rt::server::BindError;
+use cmand_client::protocols::TOO_OLD;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::wire;
 
@@ -211,8 +212,8 @@ pub(crate) enum DaemonError {
     )]
     Leftovers(String),
     #[error(
-        "cannot agree on a protocol with the other nodes' dlm_controld (version: {0}); install a \
-         compatible release"
+        "cannot agree on a protocol with the other nodes' dlm_controld (version: {0}): one of them \
+         {TOO_OLD}"
     )]
     Protocol(String),
     #[error("the kernel failed to restart lockspace {lockspace}: errno {errno}; reset this node")]

@@ -317,7 +317,6 @@ impl Agents {
     pub(crate) fn end_maintenance(&self) {
         let (cmand, nodes) = (self.cmand.clone(), Vec::new());
         let request = cmand_client::Request::Maintenance { nodes, seconds: 0 };
-        // An earlier release refuses the request, and has no window.
         tokio::spawn(async move {
             let (mut sender, mut receiver) = cmand_client::connect(&cmand).await?;
             sender.send(&request).await?;

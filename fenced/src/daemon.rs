@@ -114,8 +114,6 @@ pub(crate) struct Daemon {
     reload: Reload,
     devices: Devices,
     journal: Journal,
-    /// The id of the request that the cmand of an earlier release refuses.
-    optional_request: u64,
     /// The daemon was told to end, and stayed for a client.
     is_unwanted: bool,
     /// Another daemon takes over.
@@ -143,7 +141,7 @@ impl Daemon {
         let mut cmand = cmand_client::connect(&paths.cmand).await?;
         let mut session = Session::new(settings.domain.node, GROUP);
         cmand.0.send(&Session::subscribe("fenced", true)).await?;
-        let optional_request = cmand.0.send(&cmand_client::Request::WatchExpelled).await?;
+        cmand.0.send(&cmand_client::Request::WatchExpelled).await?;
         cmand.0.send(&session.join().expect("it is new")).await?;
         if settings.two_node {
             cmand.0.send(&cmand_client::Request::WatchTies).await?;
@@ -175,7 +173,6 @@ impl Daemon {
             reload: Reload::new(paths.config.clone(), paths.node.clone()),
             journal: Journal::default(),
             power_on,
-            optional_request,
             is_unwanted: false,
             gives_way: false,
         })
@@ -280,7 +277,6 @@ impl Daemon {
     ) -> Result<Option<Input>, DaemonError> {
         let event = match frame {
             ServerFrame::Event(event) => event,
-            ServerFrame::Reply { id, .. } if id == self.optional_request => return Ok(None),
             ServerFrame::Reply { reply, .. } => {
                 return reply.map(|_| None).map_err(DaemonError::Refused);
             }
@@ -326,12 +322,7 @@ impl Daemon {
 
 fn decode(from: NodeId, payload: &[u8]) -> Result<Option<Input>, DaemonError> {
     match Message::decode(payload) {
-        Ok(message) => {
-            if let Message::Uses { lockspaces } = &message {
-                tracing::debug!(%from, lockspaces, "lockspaces in use");
-            }
-            Ok(Some(Input::Message(from, Box::new(message))))
-        }
+        Ok(message) => Ok(Some(Input::Message(from, Box::new(message)))),
         Err(why) if why.is_fatal() => Err(DaemonError::Unreadable { from, why }),
         Err(error) => {
             tracing::warn!(%from, %error, "message dropped");

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
-use cluster_rt::client::CallError;
 use cluster_rt::config;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -23,7 +22,6 @@ use watchdog_core::Terms;
 use watchdog_core::fencing::Attempt;
 use watchdog_core::fencing::Step;
 use watchdog_core::marks::Claim;
-use watchdog_core::marks::Marks;
 use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::DiskStatus;
@@ -212,26 +210,14 @@ async fn query(
     revoke: bool,
 ) -> Result<(Lease, Option<Claim>), String> {
     let cmand = cmand.to_owned();
-    let reply = blocking(move || {
-        let call = |request| cmand_client::call(&cmand, &request);
-        match call(Request::PillLease {
-            node,
-            boot_id,
-            revoke,
-        }) {
-            // cmand is still that of release 0.2.0, and knows no marks.
-            Err(CallError::Refused(_)) => call(Request::Lease {
-                node,
-                boot_id,
-                revoke,
-            }),
-            reply => reply,
-        }
-    });
-    let marks = Marks::default();
+    let request = Request::PillLease {
+        node,
+        boot_id,
+        revoke,
+    };
+    let reply = blocking(move || cmand_client::call(&cmand, &request));
     match reply.await? {
         Ok(Reply::PillLease(lease, claim)) => Ok((lease, claim)),
-        Ok(Reply::Lease(lease)) => Ok((lease, boot_id.map(|boot| Claim { boot, marks }))),
         Ok(_) => Err("the reply of cmand does not fit the request".to_owned()),
         Err(error) => Err(format!("cannot query the watchdog lease: {error}")),
     }

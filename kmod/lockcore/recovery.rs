@@ -202,8 +202,7 @@ impl Recovery {
         self.without(u32::MAX)
     }
 
-    /// The same for a node that lacks some extensions, as one of an earlier release does.
-    pub fn without(mut self, extensions: u32) -> Self {
+    fn without(mut self, extensions: u32) -> Self {
         self.extensions &= !extensions;
         self
     }

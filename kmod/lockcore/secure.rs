@@ -380,7 +380,7 @@ impl<C: Cipher> Session<C> {
         }
     }
 
-    /// Announces extensions to the peer. Without any the hello is that of an earlier version.
+    /// Announces extensions to the peer.
     #[must_use]
     pub fn announcing(mut self, extensions: Extensions) -> Self {
         if extensions != Extensions::NONE {

@@ -159,7 +159,7 @@ impl Assets {
         find(&self.variant, "kmod/planted-uml/planted.ko", command)
     }
 
-    /// The module of an earlier release, for User Mode Linux.
+    /// The module of the last release, for User Mode Linux.
     pub fn uml_released_module(&self, version: &str) -> Result<PathBuf> {
         let path = format!("kmod/release-{version}-uml/dlm.ko");
         find(&self.variant, &path, "vm run")

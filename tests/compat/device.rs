@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The binary interface of the 0.1.0 module: device records, C structures and version numbers.
+//! The binary interface of the module: the device records and C structures on which libdlm and the
+//! stock dlm_controld rely, and the netlink version.
 
 use std::mem::offset_of;
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Lists the public interface of a source tree, one fact a line. Every line that was frozen in a
-//! release's `interface.txt` must be in today's list.
+//! Lists the interface that the manual shows, one fact a line. Every line that was frozen in the
+//! last release's `interface.txt` must be in today's list.
 //!
 //! Most facts come from files that other checks tie to the code: help texts, manual pages, JSON
-//! schemas, Python stubs, the netlink specification and golden bytes. Those files can be rewritten;
-//! the frozen list cannot.
+//! schemas and Python stubs. Those files can be rewritten; the frozen list cannot.
 
 mod modules;
 mod names;
@@ -16,7 +15,7 @@ mod text;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::RELEASES;
+use crate::LAST;
 use crate::lines;
 use crate::read;
 
@@ -37,35 +36,17 @@ const MANUALS: [&str; 14] = [
     "tools/local/man/conclave-local.8",
 ];
 
-/// The client crates, the modules that their interfaces use, the exit statuses and the library.
-const SOURCES: [&str; 9] = [
-    "cmand/client/src",
-    "cmand/rt/src/client.rs",
-    "cmand/rt/src/events/event.rs",
-    "cmand/rt/src/exit.rs",
-    "cmand/view/src",
-    "dlm_controld/client/src",
-    "fenced/client/src",
-    "kmod/client/src",
-    "tools/conclave/src",
-];
+const LIBRARY: &str = "tools/conclave/src";
 
 /// The modules that set or read the environment variables of hooks and programs.
 const ENVIRONMENTS: [(&str, &str); 3] = [
     ("hook variable", "tools/cman_tool/src/hooks"),
     ("dlm_tool lock variable", "tools/dlm_tool/src/lock"),
-    ("library variable", "tools/conclave/src"),
+    ("library variable", LIBRARY),
 ];
 
 /// Passed from one process of `dlm_tool lock` to another, and never to the user's command.
 const PRIVATE_VARIABLE: &str = "CONCLAVE_WATCHER_FD";
-
-const GOLDEN: [&str; 4] = [
-    "cmand/core/src/seal_golden.txt",
-    "cmand/core/src/wire/golden.txt",
-    "cmand/witness/core/fixtures/format-1.txt",
-    "kmod/lockcore/secure/golden.txt",
-];
 
 fn list(tree: &Path) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
@@ -84,9 +65,7 @@ fn list(tree: &Path) -> BTreeSet<String> {
     for path in MANUALS {
         add(path.rsplit('/').next().unwrap(), text::manual(&file(path)));
     }
-    for path in SOURCES {
-        add(path, modules::api(tree, path));
-    }
+    add("Rust", modules::api(tree, LIBRARY));
     add(
         "Python",
         python::stubs(&file("tools/conclave/python/conclave/conclave.pyi")),
@@ -112,30 +91,20 @@ fn list(tree: &Path) -> BTreeSet<String> {
         "C",
         rust::exports(&file("kmod/ffi/exports.c"), &file("kmod/capi.rs")),
     );
-    add("netlink", schema::netlink(&file("kmod/uapi/dlm.yaml")));
-    for path in GOLDEN {
-        add("golden", file(path).lines().map(str::to_owned).collect());
-    }
+    all.retain(|fact| !python::is_private(fact));
     all
 }
 
 /// Also writes the list to `target/tmp/interface.txt`. `COMPAT_TREE` selects another source tree,
 /// with its tools in `target/debug`.
 #[test]
-fn the_interface_of_every_release_is_still_there() {
+fn the_interface_of_the_last_release_is_still_there() {
     let own = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let tree = std::env::var("COMPAT_TREE").unwrap_or_else(|_| own.to_owned());
     let today = list(Path::new(&tree));
     let text: String = today.iter().map(|fact| format!("{fact}\n")).collect();
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/interface.txt"), text).unwrap();
-    for release in RELEASES {
-        let mut lost = lines(release, "interface.txt");
-        lost.retain(|fact| !python::is_private(fact));
-        lost.retain(|fact| !today.contains(rust::without_private_fields(fact)));
-        assert!(
-            lost.is_empty(),
-            "lost since {release}:\n{}",
-            lost.join("\n")
-        );
-    }
+    let mut lost = lines(LAST, "interface.txt");
+    lost.retain(|fact| !today.contains(fact));
+    assert!(lost.is_empty(), "lost since {LAST}:\n{}", lost.join("\n"));
 }

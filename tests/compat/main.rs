@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Checks the promises of `docs/compatibility.md` against the fixtures of earlier releases.
+//! Checks the promises of `docs/compatibility.md` against recorded fixtures.
 //!
-//! `fixtures/RELEASE` never changes. A module `vRELEASE` holds what is specific to one release;
-//! the other tests run for every release in [`RELEASES`].
+//! `fixtures/RELEASE` never changes. The stored files of all [`RELEASES`] must open, and a module
+//! `vRELEASE` checks those that are new in one. Interfaces and messages are checked for [`LAST`].
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod device;
 mod interface;
 mod json;
 mod messages;
 mod node;
+mod stand_in;
 mod stored;
 mod unusable;
 mod v0_1_0;
@@ -20,7 +22,10 @@ mod v0_5_0;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The supported releases, oldest first.
+/// The release from which a cluster can be upgraded.
+const LAST: &str = "0.5.0";
+
+/// All releases, oldest first.
 const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Their two-node clusters with a witness and a poison-pill disk.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Today's code decodes the messages of a release, and encodes them again without loss.
+//! Today's code decodes the messages of the last release, and encodes them again without loss.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::HALVES;
-use crate::PAIRS;
-use crate::RELEASES;
+use crate::LAST;
 use crate::fixture;
 use crate::json;
 use crate::lines;
+use crate::read;
 use crate::unhex;
 
 /// Reads a frame of a control socket, and returns the request if it is one.
@@ -51,40 +50,47 @@ fn assert_whole(old: &[u8], new: &[u8]) {
 fn control_frames_and_group_messages_of_fenced_are_read_whole() {
     use cmand_client as cmand;
     use fenced_client as fenced;
-    for release in RELEASES {
-        let mut messages = 0;
-        for line in lines(release, "control.txt") {
-            let (daemon, text) = line.split_once(' ').unwrap();
-            let mut value = json::parse(text);
-            // The server reads this field into a private type.
-            value.as_object_mut().unwrap().remove("awaited");
-            if daemon == "fenced" {
-                frame::<fenced::Request, fenced::Reply, fenced::Event>(&value);
-            } else if let Some(cmand::Request::GroupSend { payload, .. }) =
-                frame::<_, cmand::Reply, cmand::Event>(&value)
-            {
-                let message = fenced_core::wire::Message::decode(&payload).unwrap();
-                assert_whole(&payload, &message.encode().unwrap());
-                messages += 1;
-            }
+    let mut messages = 0;
+    for line in lines(LAST, "control.txt") {
+        let (daemon, text) = line.split_once(' ').unwrap();
+        let mut value = json::parse(text);
+        // The server reads this field into a private type.
+        value.as_object_mut().unwrap().remove("awaited");
+        if daemon == "fenced" {
+            frame::<fenced::Request, fenced::Reply, fenced::Event>(&value);
+        } else if let Some(cmand::Request::GroupSend { payload, .. }) =
+            frame::<_, cmand::Reply, cmand::Event>(&value)
+        {
+            let message = fenced_core::wire::Message::decode(&payload).unwrap();
+            assert_whole(&payload, &message.encode().unwrap());
+            messages += 1;
         }
-        assert!(messages > 0);
     }
+    assert!(messages > 0);
 }
 
 #[test]
 fn group_messages_of_dlm_controld_are_read_whole() {
-    for release in RELEASES {
-        for line in lines(release, "dlm_controld.jsonl") {
-            let message = dlm_controld_core::wire::Message::decode(line.as_bytes()).unwrap();
-            assert_whole(line.as_bytes(), &message.encode());
-        }
+    for line in lines(LAST, "dlm_controld.jsonl") {
+        let message = dlm_controld_core::wire::Message::decode(line.as_bytes()).unwrap();
+        assert_whole(line.as_bytes(), &message.encode());
     }
 }
 
 #[test]
+fn replies_of_dlm_controld_are_read_whole() {
+    use dlm_controld_client as controld;
+    let reply = |name| json::parse(&read(fixture(LAST, &format!("dlm-{name}.json"))));
+    json::read_whole::<controld::Status>(&reply("status"));
+    json::read_whole::<Vec<controld::Lockspace>>(&reply("ls"));
+    json::read_whole::<Vec<controld::Plock>>(&reply("plocks"));
+    json::read_whole::<controld::blockers::Blockers>(&reply("blockers"));
+}
+
+#[test]
 fn packets_are_decrypted_decoded_and_encoded_to_the_same_bytes() {
-    for release in RELEASES.into_iter().chain(PAIRS).chain(HALVES) {
+    for cluster in ["", "/pair", "/half"] {
+        let release = &format!("{LAST}{cluster}");
         let secret = std::fs::read(fixture(release, "cluster.key")).unwrap();
         let keys = Keys::new("alpha", &secret);
         let mut types = BTreeMap::<u8, u32>::new();

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Today's `conclave-local` serves a program that was linked with the library of 0.3.0 or later,
-//! and accepts the command lines of 0.3.0.
+//! Today's `conclave-local` serves a program that was linked with the library of the last release.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -11,23 +10,17 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 
-use conclave::QuorumWatch;
 use lab::Process;
 use nix::sys::socket;
 
+use crate::LAST;
 use crate::lines;
 use crate::unhex;
 
-fn command(line: &str) -> Command {
+/// A stand-in and its directory.
+fn start() -> (Process, PathBuf) {
     let mut command = Command::new(lab::built("conclave-local"));
-    command.args(line.split(' '));
-    command
-}
-
-/// A stand-in and its directory. It exits with the status that is typed.
-fn start(options: &str) -> (Process, PathBuf) {
-    let script = "echo $CONCLAVE_LOCAL; read status; exit $status";
-    let process = Process::start(command(options).args(["sh", "-c", script]));
+    let process = Process::start(command.args(["run", "sh", "-c", "echo $CONCLAVE_LOCAL; cat"]));
     let directory = process.prints("\n").output().trim().into();
     (process, directory)
 }
@@ -53,13 +46,9 @@ fn receive(stream: &mut UnixStream) -> Vec<u8> {
 /// stand-in numbers them differently one day, translate them here.
 #[test]
 fn the_packets_of_the_library_get_the_same_answers() {
-    ["0.3.0", "0.4.0"].into_iter().for_each(replay);
-}
-
-fn replay(release: &str) {
-    let (_stand_in, directory) = start("run");
+    let (_stand_in, directory) = start();
     let mut streams = BTreeMap::new();
-    for line in lines(release, "stand-in.txt") {
+    for line in lines(LAST, "stand-in.txt") {
         let (number, rest) = line.split_once(' ').unwrap();
         let stream = streams
             .entry(number.to_owned())
@@ -76,24 +65,4 @@ fn replay(release: &str) {
             (_, hex) => assert_eq!(receive(stream), unhex(hex.trim_matches('-')), "{line}"),
         }
     }
-}
-
-#[test]
-fn a_script_injects_each_fault_and_gets_the_status_of_its_command() {
-    let (stand_in, directory) = start("run --deadlock-wait-ms 100");
-    let run = |line: &str| Process::start(command(line).env("CONCLAVE_LOCAL", &directory));
-    let mut file = connect(&directory);
-    file.write_all(b"apps").unwrap();
-    assert_eq!(receive(&mut file).len(), 8);
-    let fail = format!("fail {}", std::process::id());
-    run(&fail).exits(0);
-    assert!(receive(&mut file).is_empty());
-    run(&fail).exits(1);
-    for (line, is_quorate) in [("lose-quorum", false), ("restore-quorum", true)] {
-        run(line).exits(0);
-        assert_eq!(QuorumWatch::open_in(&directory).is_ok(), is_quorate);
-    }
-    run("nonsense").exits(1);
-    stand_in.types("7");
-    stand_in.exits(7);
 }

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Today's daemons start on the files of a release, and today's tools answer as its tools did.
+//! Today's daemons start on the files of a release, and today's tools show the same state. For
+//! the last release, they also answer with the same statuses, fields and types.
 
 use cmand_core::seal::Fingerprint;
 use fenced_core::snapshot::Contents;
 
 use serde_json::Value;
 
+use crate::LAST;
 use crate::RELEASES;
 use crate::fixture;
 use crate::json;
@@ -34,6 +36,19 @@ const DETERMINED_FIELDS: [&str; 9] = [
     "last",
 ];
 
+/// How the commands begin that are repeated for every release.
+const SHOW_STORED_STATE: [&str; 9] = [
+    "cman_tool config diff",
+    "cman_tool nodes",
+    "cman_tool quorum what-if",
+    "cman_tool status",
+    "cman_tool version",
+    "fence_tool history",
+    "fence_tool ls",
+    "fence_tool plan",
+    "fence_tool why",
+];
+
 #[test]
 fn a_node_restarts_on_the_files_of_a_release_and_answers_as_it_did() {
     for release in RELEASES {
@@ -45,6 +60,9 @@ fn a_node_restarts_on_the_files_of_a_release_and_answers_as_it_did() {
         for line in lines(release, "commands.jsonl") {
             let recorded = json::parse(&line);
             let (command, old) = (recorded["command"].as_str().unwrap(), &recorded["output"]);
+            if release != LAST && !SHOW_STORED_STATE.iter().any(|own| command.starts_with(own)) {
+                continue;
+            }
             let (status, mut new) = node.run(command);
             // A later release may warn of more.
             if let Some(warnings) = new.get_mut("warnings").and_then(Value::as_array_mut) {
@@ -52,8 +70,10 @@ fn a_node_restarts_on_the_files_of_a_release_and_answers_as_it_did() {
                 warnings.retain(|new| earlier.iter().any(|old| old["message"] == new["message"]));
             }
             let context = format!("{release}: {command}:\n{old}\nbecame\n{new}");
-            assert_eq!(recorded["status"], status, "{context}");
-            assert!(json::has_types(old, &new), "{context}");
+            if release == LAST {
+                assert_eq!(recorded["status"], status, "{context}");
+                assert!(json::has_types(old, &new), "{context}");
+            }
             if DETERMINED.contains(&command) {
                 assert!(json::has_values(old, &new), "{context}");
             }

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Programs written against release 0.2.0, the meaning of its configuration keys, and its new
-//! stored formats.
+//! The configuration keys and the stored formats that are new in release 0.2.0.
 
-mod clients;
 pub(crate) mod config;
 pub(crate) mod formats;
 

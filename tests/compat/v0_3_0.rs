@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Programs written against release 0.3.0, the meaning of its configuration keys, its new stored
-//! formats, and its stand-in. cman_tool checks `ssh.txt` itself, because the types are private.
+//! The configuration keys and the stored formats that are new in release 0.3.0.
 
-mod clients;
 mod config;
 mod formats;
-mod stand_in;
 
 const RELEASE: &str = "0.3.0";
 

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Programs written against release 0.4.0, the meaning of its configuration keys, and its new
-//! stored formats. The tests of cmand check the open vote, and those of fenced start beside a
-//! `fenced.unfinished`.
+//! The configuration keys and the stored formats that are new in release 0.4.0. The tests of cmand
+//! check the open vote, and those of fenced start beside a `fenced.unfinished`.
 
-mod clients;
 mod config;
 mod formats;
 

@@ -71,9 +71,6 @@ impl Clients {
         {
             return Ok(());
         }
-        if !env.healed && env.plan.has(Feature::Guesses) && env.random.percent(30) {
-            guess(env, kernels, node)?;
-        }
         if env.plan.load.deadlock_wait_ms.is_some() {
             return self.transact(env, kernels, node);
         }
@@ -287,22 +284,6 @@ impl Clients {
         }
         kernels.settle(env, node)
     }
-}
-
-/// Guesses a name in any state of the lockspace. Half of the names are never locked.
-fn guess(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Violation> {
-    let resource = env.random.below(2 * env.plan.load.resources);
-    let name = name_of(env, resource);
-    let (Some(space), Some(name)) = (&kernels.nodes[node].space, HashedName::new(&name)) else {
-        return Ok(());
-    };
-    env.press();
-    let result = space.of_hash(shard_key(name), |shard, fx| {
-        shard.advance(env.now_ms);
-        shard.guess(name, fx)
-    });
-    trace!(env, "node {node} guesses resource {resource}: {result:?}");
-    kernels.settle(env, node)
 }
 
 /// Gives up everything. Only conversions of locks that are in the way are taken back:

@@ -60,8 +60,6 @@ pub(crate) struct Cmand {
     tokens: cmand_core::tokens::Tokens<u64>,
     quorate: Option<bool>,
     pub(crate) expelled: bool,
-    /// It speaks the protocol of an earlier release.
-    pub(crate) is_older: bool,
     /// When the timer goes off that was set last.
     timer_ms: Option<u64>,
 }
@@ -120,23 +118,6 @@ impl Cmands {
         // Until fenced has spoken, nobody knows who has to be fenced.
         input!(core, keep_listed(0, &[]));
         input!(core, set_startup_fencing(true));
-        let is_older =
-            env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50);
-        if is_older {
-            // Release 0.1.0 has protocol 1, which has no witness or watchdog and waits for no disk.
-            let is_recent = env.plan.has(Feature::Witness)
-                || env.plan.fencing.has_watchdog
-                || env.plan.has(Feature::Disks)
-                || env.plan.sync_ms > 0;
-            input!(
-                core,
-                limit_protocol(if is_recent || env.random.percent(50) {
-                    env.random.within(3, 4) as u16
-                } else {
-                    1
-                })
-            );
-        }
         let service = new_service(env, node);
 
         self.nodes[node] = Some(Cmand {
@@ -155,7 +136,6 @@ impl Cmands {
             tokens: cmand_core::tokens::Tokens::new(NodeId(node)),
             quorate: None,
             expelled: false,
-            is_older,
             timer_ms: None,
         });
         trace!(env, "node {node}: cmand begins as {incarnation:x}");

@@ -6,6 +6,7 @@ mod plock;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::node::{EXIT_REASON, Input, Output, is_posix_message};
 use dlm_controld_core::{Config, Effect, Found, Instant, Node, NodeId, Notice, Phase};
 use dlm_core::lockcore::recovery::State;
@@ -131,9 +132,9 @@ impl Controlds {
                 Output::Posix(effect) => {
                     self.do_for_desk(env, programs, node, own, cmand, effect)?
                 }
-                Output::Running(lockspaces) => {
-                    let reason = (lockspaces > 0).then(|| EXIT_REASON.to_owned());
-                    let request = Request::FenceWhenGone { reason, lockspaces };
+                Output::Running(has_lockspaces) => {
+                    let reason = has_lockspaces.then(|| EXIT_REASON.to_owned());
+                    let request = Request::FenceWhenGone { reason };
                     env.send_line(node, own, fenced, Line::Request(request));
                 }
                 // The simulated cmand reports remnants to all subscribers.
@@ -239,6 +240,10 @@ impl Controlds {
         env.summary.coverage.note(&effect);
         match effect {
             Effect::GroupJoin { group } => {
+                // Members may differ in how they apply POSIX lock requests until they have agreed.
+                if group != OWN_GROUP && daemon.core.lockspaces().protocol().is_none() {
+                    return broken(format!("node {node} joins {group} without a protocol"));
+                }
                 env.send_line(node, own, cmand, Line::Ask(Ask::Join(group)))
             }
             Effect::GroupLeave { group } => {

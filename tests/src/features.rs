@@ -29,8 +29,6 @@ pub enum Feature {
     Commands,
     /// groupd with CPG clients. With `commands`, they also have nodes killed.
     Groupd,
-    /// Some cmands speak only the protocol of an earlier release.
-    MixedReleases,
     /// Pushes of other votes, options, timeouts and witnesses.
     Pushes,
     /// Key rotations, with failing writes of the key files.
@@ -39,8 +37,6 @@ pub enum Feature {
     Tokens,
     /// POSIX locks.
     Posix,
-    /// Guesses of arbitrary names, as peers of releases 0.3.0 and 0.4.0 send them.
-    Guesses,
     /// Deadlock detection, with clients that keep their locks while they wait.
     Deadlocks,
     /// Local disks that stall or turn read-only.
@@ -82,13 +78,13 @@ impl Feature {
             Self::PillCopies => 5,
             Self::Deadlocks | Self::Reservations => 6,
             Self::Pill | Self::LostState | Self::Shutdowns | Self::Claims => 8,
-            Self::MixedReleases | Self::Maintenance | Self::Drills => 12,
+            Self::Maintenance | Self::Drills => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,
             Self::Votes | Self::FalseSuccess | Self::Aimed | Self::Commands => 30,
             Self::Witness => 35,
             Self::Fabric => 40,
-            Self::Posix | Self::Guesses => 50,
+            Self::Posix => 50,
             Self::PowerSteps => 70,
         }
     }
@@ -105,10 +101,8 @@ impl Feature {
             | (LostState, Pushes)
             // A drill knows what must happen, so nothing else may interfere.
             | (Self::Drills, Commands | Fabric | FalseSuccess | LostState | PillCopies | Pushes
-                | Self::SingleFault | Self::MixedReleases | Self::Rotation | Self::Deadlocks)
-            // Earlier releases do not give these guarantees.
-| (Self::MixedReleases, Self::SingleFault | PillCopies | LostState)
-// An exclusion delays the agent, and relies on the domain to remember its victim.
+                | Self::SingleFault | Self::Rotation | Self::Deadlocks)
+            // An exclusion delays the agent, and relies on the domain to remember its victim.
             | (Self::Reservations, Self::SingleFault | Self::Drills | LostState)
             // A remnant relies on startup fencing, which a false success defeats.
             | (Shutdowns, FalseSuccess) => true,

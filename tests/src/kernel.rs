@@ -20,7 +20,6 @@ use dlm_core::lockcore::peer::PeerEffects;
 use dlm_core::lockcore::recovery::{Done, Recovery, RecoveryEffects, Shards};
 use dlm_core::lockcore::shard::{self, Completion, Config, Shard, Status, Stop};
 use dlm_core::lockcore::wire::message::Message;
-use dlm_core::lockcore::wire::rcom;
 use dlm_core::platform::{Arc, GFP};
 
 /// Bytes of a value block.
@@ -266,12 +265,10 @@ impl Space {
             RefCell::new(shard.expect("no allocation is made to fail here"))
         };
         let mut recovery = Recovery::new(NodeId(own), LVB_LEN as u32, 0);
-        // The seed says which nodes speak an earlier protocol.
-        let [is_in_tree, is_earlier] = [3, 5].map(|one_in| (own + toss_ms).is_multiple_of(one_in));
+        // The seed says which nodes lack the extensions, as in-tree ones do.
+        let is_in_tree = (own + toss_ms).is_multiple_of(3);
         if is_in_tree {
             recovery = recovery.without_extensions();
-        } else if is_earlier {
-            recovery = recovery.without(rcom::STREAMS | rcom::CLAIMS);
         }
         let list = List::default();
         Self {
@@ -285,7 +282,7 @@ impl Space {
             list,
             shard_bits,
             was_nodir: false,
-            knows_guesses: !is_in_tree && !is_earlier,
+            knows_guesses: !is_in_tree,
         }
     }
 
@@ -301,7 +298,7 @@ impl Space {
         }
     }
 
-    /// Whether this node is of a release that recognizes a guess.
+    /// Whether this node recognizes a guess, which an in-tree one does not.
     #[must_use]
     pub fn knows_guesses(&self) -> bool {
         self.knows_guesses

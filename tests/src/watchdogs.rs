@@ -8,6 +8,7 @@ use watchdog_core::marks::{Claim, Marks, Peer};
 use watchdog_core::{Armed, Holder, Phase, Terms};
 
 use self::pill::{PillDisks, Reader};
+use crate::PlantedFault;
 use crate::cmands::Cmands;
 use crate::coverage::input;
 use crate::env::machine::boot_id;
@@ -16,7 +17,6 @@ use crate::event::{Event, HolderStep};
 use crate::per_node::PerNode;
 use crate::plan::Plan;
 use crate::violation::{Violation, broken};
-use crate::{Feature, PlantedFault};
 
 pub(crate) struct Watchdogs {
     pub(crate) nodes: PerNode<Watchdog>,
@@ -178,7 +178,7 @@ impl Watchdogs {
         }
         let marks = reader.marks;
         self.nodes[node].reader = reader;
-        if env.plan.has(Feature::PillCopies) {
+        if env.plan.fencing.pill_disks > 0 {
             cmands.call(env, node, |core, now, fx| {
                 input!(core, announce_marks(now, marks, fx))
             })?;
@@ -227,7 +227,7 @@ fn schedule(env: &mut Env, node: u32, delay_ms: u64, step: HolderStep) {
 pub(crate) fn claims(env: &Env, cmands: &Cmands, node: u32) -> Vec<(u32, Peer)> {
     let cmand = cmands.nodes[node]
         .iter()
-        .filter(|_| env.plan.has(Feature::PillCopies));
+        .filter(|_| env.plan.fencing.pill_disks > 0);
     let claims = cmand.flat_map(|it| it.core.pill_claims());
     Vec::from_iter(claims.map(|(id, _, peer)| (id.0, peer)))
 }

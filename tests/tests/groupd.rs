@@ -3,9 +3,10 @@
 
 #![cfg(test)]
 
+use cmand_core::protocols::{GROUPD, TOO_OLD};
 use cmand_core::{BootId, GroupView, Incarnation, Instant, Member, NodeId, View};
 use groupd_core::ipc::Fields;
-use groupd_core::wire::{Hello, PROTOCOL, Packet};
+use groupd_core::wire::{Hello, Packet};
 use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service, TIE_HOLD_MS};
 use sim::groupd::host::{self, DETECTION_MS, HOLD_MS, Recorder};
 
@@ -32,7 +33,7 @@ impl Rig {
             core: Groupd::new(LOCAL, cluster, &mut host),
             host,
             now: Instant(0),
-            protocol: PROTOCOL,
+            protocol: GROUPD.max as u8,
         }
     }
 
@@ -204,18 +205,24 @@ fn one_of_two_waits_for_the_other_groupd_and_survives_its_stop() {
 }
 
 #[test]
-fn a_ring_lists_nodes_without_groupd_only_beside_an_earlier_release() {
+fn a_ring_lists_only_nodes_with_groupd() {
     let mut rig = Rig::new(true, false);
     rig.core = Groupd::new(LOCAL, host::cluster(3), &mut rig.host);
     rig.view(1, &[1, 2, 3]);
-    rig.protocol = 2;
-    rig.greet(1, &[1, 2], 0);
-    assert_eq!(rig.after(0), (3, true));
-    rig.protocol = PROTOCOL;
     rig.greet(2, &[1, 2], 0);
     assert_eq!(rig.after(0), (2, true));
     rig.greet(3, &[2], 0);
     assert_eq!(rig.after(0), (1, false));
+}
+
+#[test]
+fn a_groupd_below_the_minimum_protocol_is_refused_with_the_upgrade_step() {
+    let mut rig = Rig::new(true, false);
+    rig.protocol = GROUPD.min as u8 - 1;
+    rig.form(1, &[1, 2], 0);
+    assert_eq!(rig.after(0), (1, false));
+    let is_refusal = |effect: &Effect| matches!(effect, Effect::Warn(text) if text.contains("node 1") && text.ends_with(TOO_OLD));
+    assert!(rig.host.effects.iter().any(is_refusal));
 }
 
 #[test]
@@ -387,7 +394,7 @@ fn a_group_never_outgrows_the_arrays_of_libcpg() {
 }
 
 #[test]
-fn a_node_has_more_than_200_members_unless_another_has_protocol_1() {
+fn a_node_has_more_members_than_fit_a_hello() {
     let mut rig = Rig::new(true, false);
     let join = |rig: &mut Rig, client: u64| {
         rig.request(
@@ -403,16 +410,6 @@ fn a_node_has_more_than_200_members_unless_another_has_protocol_1() {
     );
     rig.form(1, &[1, 2], 0);
     assert_eq!(rig.host.disconnected, []);
-    rig.protocol = 1;
-    rig.form(2, &[1, 2], 0);
-    assert_eq!(
-        rig.host.disconnected,
-        Vec::from_iter((200..1024).map(ClientId))
-    );
-    (200..1024).for_each(|client| rig.core.disconnect(ClientId(client)));
-    assert!(!join(&mut rig, 2000));
-    rig.form(3, &[2], 0);
-    assert!(join(&mut rig, 2000));
 }
 
 #[test]

@@ -89,7 +89,7 @@ pub enum Topic {
     Watchdog,
     /// This node's watchdog lease.
     Lease,
-    /// A daemon that is not running. Before release 0.5.0, also one that does not answer.
+    /// A daemon that is not running.
     Daemon,
     /// A fence device that fails its check.
     FenceDevice,

@@ -42,6 +42,7 @@ pub use cmand_view::RoundTrips;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
 pub use cmand_view::groups;
+pub use cmand_view::protocols;
 pub use cmand_view::watchdog::Armed;
 pub use cmand_view::watchdog::Driver;
 pub use cmand_view::watchdog::Lease;
@@ -106,22 +107,13 @@ pub enum Request {
         /// Boot to which the answer must belong; none: any, for a node that was never seen.
         boot_id: Option<BootId>,
     },
-    /// Query the watchdog lease of a node that is being fenced. The reply is [`Reply::Lease`].
-    Lease {
-        /// Id of the node in the configuration.
-        node: NodeId,
-        /// The boot that must end; none: the one in which the node last was a member.
-        boot_id: Option<BootId>,
-        /// Also revoke the lease of that boot, which resets the node. This cannot be undone.
-        revoke: bool,
-    },
-    /// As [`Request::Lease`], but the reply is [`Reply::PillLease`].
+    /// Query the watchdog lease of a node that is being fenced. The reply is [`Reply::PillLease`].
     PillLease {
         /// Id of the node in the configuration.
         node: NodeId,
         /// The boot that must end; none: the one in which the node last was a member.
         boot_id: Option<BootId>,
-        /// Also revoke the lease of that boot.
+        /// Also revoke the lease of that boot, which resets the node. This cannot be undone.
         revoke: bool,
     },
     /// Watch these boots, which were fenced: [`Event::Returned`] tells when one of them is heard
@@ -201,12 +193,12 @@ pub enum Request {
     Binary,
     /// The round-trip times of the links to the other nodes. Anybody may ask.
     RoundTrips,
-    /// Send this connection [`Event::Remnant`] from now on. Needs release 0.3.0.
+    /// Send this connection [`Event::Remnant`] from now on.
     WatchRemnant,
-    /// Send this connection [`Event::PeerExpelled`] from now on. Needs release 0.3.0.
+    /// Send this connection [`Event::PeerExpelled`] from now on.
     WatchExpelled,
     /// Open, replace or end the maintenance window. [`Status::uninformed`] shows when the other
-    /// members have it. Needs release 0.3.0.
+    /// members have it.
     Maintenance {
         /// The members that are not evicted while they are unreachable; none: all members.
         nodes: Vec<NodeId>,
@@ -230,7 +222,6 @@ impl Request {
             | Self::GroupLeave { .. }
             | Self::GroupSend { .. }
             | Self::Probe { .. }
-            | Self::Lease { .. }
             | Self::PillLease { .. }
             | Self::WatchEnded { .. }
             | Self::KeepOut { .. }
@@ -299,8 +290,6 @@ pub enum Reply {
     Dump(String),
     /// The reply to [`Request::Probe`].
     Alive(bool),
-    /// The reply to [`Request::Lease`].
-    Lease(Lease),
     /// The reply to [`Request::PillLease`]: the lease, and what the node's pill disks must show.
     PillLease(Lease, Option<PillClaim>),
     /// The reply to [`Request::Config`].
@@ -592,7 +581,7 @@ pub struct Link {
     pub silent_ms: Option<u64>,
 }
 
-/// The measured times of a link. Peers that run release 0.1.0 have none.
+/// The measured times of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTimes {
     /// Id of the peer.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use super::Cluster;
 use super::Config;
 use super::Dlm;
 use super::Fence;
@@ -30,27 +31,32 @@ pub struct Change {
 }
 
 /// All differences between two configurations, in the order of the sections.
+///
+/// A section is compared whole, or taken apart by a pattern without `..`. So a new key that is
+/// forgotten here does not compile.
 #[must_use]
 pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
+    let Config {
+        cluster,
+        quorum,
+        nodes,
+        links,
+        fence_devices,
+        fence,
+        storage,
+        dlm,
+        groupd,
+        watchdog,
+    } = new;
     let mut all = Changes(Vec::new());
-    let (ours, theirs) = (&old.cluster, &new.cluster);
-    all.note("name", ours.name != theirs.name, Some(IDENTITY));
-    all.note("key_file", ours.key_file != theirs.key_file, None);
-    all.note("port", ours.port != theirs.port, Some(IDENTITY));
-    let expected = ours.expected_votes != theirs.expected_votes;
-    all.note("expected_votes", expected, None);
-    let detection = ours.detection_ms != theirs.detection_ms;
-    all.note("detection_ms", detection, None);
-    all.note("answer_ms", ours.answer_ms != theirs.answer_ms, None);
-    all.note_restart("bpf", ours.bpf != theirs.bpf);
-    all.note("dscp", ours.dscp != theirs.dscp, None);
-    let [mut ours, mut theirs] = [old, new].map(|config| config.quorum.clone());
+    all.compare_cluster(&old.cluster, cluster);
+    let [mut ours, mut theirs] = [&old.quorum, quorum].map(Clone::clone);
     let witness = ours.witness.take() != theirs.witness.take();
     all.note("[quorum]", ours != theirs, None);
     all.note("[witness]", witness, None);
-    let links: BTreeSet<u8> = old.links.keys().chain(new.links.keys()).copied().collect();
-    for link in links {
-        let is_other = old.links.get(&link) != new.links.get(&link);
+    let numbers: BTreeSet<u8> = old.links.keys().chain(links.keys()).copied().collect();
+    for link in numbers {
+        let is_other = old.links.get(&link) != links.get(&link);
         all.note(&format!("priority of link {link}"), is_other, None);
     }
     for node in &old.nodes {
@@ -59,15 +65,16 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
             None => all.note(&format!("node {} is gone", node.name), true, None),
         }
     }
-    for node in new.nodes.iter().filter(|node| old.node(node.id).is_none()) {
+    for node in nodes.iter().filter(|node| old.node(node.id).is_none()) {
         all.note(&format!("node {} is new", node.name), true, None);
     }
-    all.note("[[fence_device]]", devices(old) != devices(new), None);
-    all.compare_fence(&old.fence, &new.fence);
-    all.note("[storage]", old.storage != new.storage, None);
-    all.compare_dlm(&old.dlm, &new.dlm);
-    all.note("[groupd]", old.groupd != new.groupd, None);
-    all.note_restart("[watchdog]", old.watchdog != new.watchdog);
+    let has_other_devices = devices(&old.fence_devices) != devices(fence_devices);
+    all.note("[[fence_device]]", has_other_devices, None);
+    all.compare_fence(&old.fence, fence);
+    all.note("[storage]", old.storage != *storage, None);
+    all.compare_dlm(&old.dlm, dlm);
+    all.note("[groupd]", old.groupd != *groupd, None);
+    all.note_restart("[watchdog]", old.watchdog != *watchdog);
     all.0
 }
 
@@ -90,25 +97,28 @@ pub fn differ_only_in_votes(old: &Config, new: &Config) -> bool {
 /// Whether any node would be fenced with other devices, or in another way.
 #[must_use]
 pub fn fencing_differs(old: &Config, new: &Config) -> bool {
-    let has_other_methods = |node: &Node| old.node(node.id).map(methods) != Some(methods(node));
-    devices(old) != devices(new)
+    let has_other_methods = |node: &Node| {
+        old.node(node.id)
+            .is_none_or(|known| methods(&known.fence) != methods(&node.fence))
+    };
+    devices(&old.fence_devices) != devices(&new.fence_devices)
         || old.fence.enabled != new.fence.enabled
         || old.watchdog.is_some() != new.watchdog.is_some()
         || new.nodes.iter().any(has_other_methods)
 }
 
 /// The fence devices without their lines in the file.
-fn devices(config: &Config) -> Vec<FenceDevice> {
-    let devices = config.fence_devices.iter().cloned();
-    devices
+fn devices(all: &[FenceDevice]) -> Vec<FenceDevice> {
+    all.iter()
+        .cloned()
         .map(|device| FenceDevice { line: 0, ..device })
         .collect()
 }
 
 /// The same for a node's methods.
-fn methods(node: &Node) -> Vec<FenceMethod> {
-    let methods = node.fence.iter().cloned();
-    methods
+fn methods(all: &[FenceMethod]) -> Vec<FenceMethod> {
+    all.iter()
+        .cloned()
         .map(|method| FenceMethod { line: 0, ..method })
         .collect()
 }
@@ -136,6 +146,29 @@ impl Changes {
         }
     }
 
+    fn compare_cluster(&mut self, old: &Cluster, new: &Cluster) {
+        let Cluster {
+            ref name,
+            // Every push raises it, so it is no change of a setting.
+            config_version: _,
+            ref key_file,
+            detection_ms,
+            answer_ms,
+            port,
+            expected_votes,
+            bpf,
+            dscp,
+        } = *new;
+        self.note("name", old.name != *name, Some(IDENTITY));
+        self.note("key_file", old.key_file != *key_file, None);
+        self.note("port", old.port != port, Some(IDENTITY));
+        self.note("expected_votes", old.expected_votes != expected_votes, None);
+        self.note("detection_ms", old.detection_ms != detection_ms, None);
+        self.note("answer_ms", old.answer_ms != answer_ms, None);
+        self.note_restart("bpf", old.bpf != bpf);
+        self.note("dscp", old.dscp != dscp, None);
+    }
+
     fn compare_fence(&mut self, old: &Fence, new: &Fence) {
         let enabled = old.enabled;
         self.note("[fence] enabled", enabled != new.enabled, Some(FENCING));
@@ -143,7 +176,6 @@ impl Changes {
     }
 
     fn compare_dlm(&mut self, old: &Dlm, new: &Dlm) {
-        // Without `..`, so that a new key is not forgotten here.
         let Dlm {
             log_debug,
             public_names,
@@ -189,23 +221,33 @@ impl Changes {
     }
 
     fn compare_nodes(&mut self, old: &Node, new: &Node, may_rename: bool) {
+        let Node {
+            // The caller has paired the nodes by it.
+            id: _,
+            ref name,
+            address,
+            ref further_links,
+            votes,
+            wire,
+            weight,
+            fence_priority,
+            ref fence,
+        } = *new;
         let of = |key: &str| format!("{key} of {}", old.name);
-        self.note(
-            &of("name"),
-            old.name != new.name,
-            (!may_rename).then_some(IDENTITY),
-        );
-        self.note(&of("votes"), old.votes != new.votes, None);
-        self.note(&of("address"), old.address != new.address, None);
-        self.note(&of("wire"), old.wire != new.wire, None);
-        self.note_restart(&of("weight"), old.weight != new.weight);
-        let priority = old.fence_priority != new.fence_priority;
-        self.note(&of("fence_priority"), priority, None);
+        let obstacle = (!may_rename).then_some(IDENTITY);
+        self.note(&of("name"), old.name != *name, obstacle);
+        self.note(&of("votes"), old.votes != votes, None);
+        self.note(&of("address"), old.address != address, None);
+        self.note(&of("wire"), old.wire != wire, None);
+        self.note_restart(&of("weight"), old.weight != weight);
+        let has_other_priority = old.fence_priority != fence_priority;
+        self.note(&of("fence_priority"), has_other_priority, None);
         for link in 1..=u8::MAX {
-            let is_other = old.further_links.get(&link) != new.further_links.get(&link);
+            let is_other = old.further_links.get(&link) != further_links.get(&link);
             self.note(&of(&format!("ring{link}_addr")), is_other, None);
         }
-        self.note(&of("[[node.fence]]"), methods(old) != methods(new), None);
+        let has_other_methods = methods(&old.fence) != methods(fence);
+        self.note(&of("[[node.fence]]"), has_other_methods, None);
     }
 }
 

@@ -76,9 +76,9 @@ pub(crate) fn lines(file: &[u8]) -> Vec<String> {
         .collect()
 }
 
-/// The stamp for a `config_version` that is made from this file, as release 0.3.0 checks it.
-#[must_use]
-pub fn stamp(version: u32, file: &[u8]) -> String {
+/// The stamp for a `config_version` that is made from all lines of this file. A stored
+/// configuration can have this stamp.
+fn stamp(version: u32, file: &[u8]) -> String {
     format!(
         "{version}:{:.16}",
         digest(lines(file).join("\n").as_bytes())

@@ -32,7 +32,7 @@ const DRIFT_PERCENT_MAX: u8 = 50;
 const SMALL_CLUSTER: usize = 8;
 
 /// The settings of section `[watchdog]`.
-#[derive(Debug, Clone, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watchdog {
     /// The watchdog device of every node.
     pub device: PathBuf,
@@ -46,30 +46,6 @@ pub struct Watchdog {
     pub disks: Vec<Disk>,
     /// How long the fencing node waits for the disks to take a pill, and to show it again.
     pub disk_timeout: Duration,
-    /// The shorter lease that releases before 0.4.0 arm, if the file leaves `lease_ms` to a default
-    /// in which the releases differ.
-    pub former_lease_ms: Option<u32>,
-}
-
-/// Compares the settings. `former_lease_ms` is not one: it can follow from a change of votes.
-impl PartialEq for Watchdog {
-    fn eq(&self, other: &Self) -> bool {
-        let Self {
-            device,
-            identity,
-            terms,
-            allow_guest,
-            disks,
-            disk_timeout,
-            former_lease_ms: _,
-        } = self;
-        *device == other.device
-            && *identity == other.identity
-            && *terms == other.terms
-            && *allow_guest == other.allow_guest
-            && *disks == other.disks
-            && *disk_timeout == other.disk_timeout
-    }
 }
 
 impl Watchdog {
@@ -107,15 +83,10 @@ impl Watchdog {
         }
     }
 
-    /// Whether the node with this name has armed with these settings, as its release reads them.
-    /// Either default lease is safe, because fencing waits for the lease that a node announces.
+    /// Whether the node with this name has armed with these settings.
     #[must_use]
     pub fn is_in_effect(&self, node: &str, announced: Armed) -> bool {
-        let mut expected = self.armed(node);
-        if self.former_lease_ms == Some(announced.terms.lease_ms) {
-            expected.terms.lease_ms = announced.terms.lease_ms;
-        }
-        announced.follows(expected)
+        announced.follows(self.armed(node))
     }
 
     /// Why a node that has armed with these settings cannot run under a configuration.
@@ -164,11 +135,9 @@ pub(super) fn read(
     }
     let allow_guest = section.optional::<bool>("allow_guest", mistakes);
     let disks = disks(&mut section, mistakes);
-    let default_lease_ms = |is_outranked| tie_ms(config, is_outranked).max(Terms::DEFAULT.lease_ms);
     // Any half can be outranked by a node with groupd. Disks extend the lease meanwhile.
-    let default_ms = default_lease_ms(disks.is_empty() || config.has_priorities());
-    let former_default_ms = default_lease_ms(config.has_priorities());
-    let defaults_differ = former_default_ms != default_ms;
+    let is_outranked = disks.is_empty() || config.has_priorities();
+    let default_ms = tie_ms(config, is_outranked).max(Terms::DEFAULT.lease_ms);
     let lease = section.optional::<i64>("lease_ms", mistakes);
     let leases = LEASE_MS_MIN..=TIME_MS_MAX;
     let lease_ms = lease.and_then(|lease| within("lease_ms", &lease, leases, mistakes));
@@ -179,7 +148,6 @@ pub(super) fn read(
         allow_guest: allow_guest.is_some_and(|it| it.value),
         disks,
         disk_timeout: disk_timeout(&mut section, mistakes),
-        former_lease_ms: (lease_ms.is_none() && defaults_differ).then_some(former_default_ms),
     };
     if let Some(message) = watchdog.conflict(config) {
         mistakes.add(&section.at, message);
@@ -285,28 +253,6 @@ mod tests {
         let wait_ms = |rest| read(3, rest).unwrap().terms.wait_ms();
         assert_eq!(wait_ms(""), 10_279);
         assert_eq!(wait_ms("lease_ms = 1000\ntimeout_s = 1"), 4_753);
-    }
-
-    #[test]
-    fn the_default_lease_of_either_release_is_in_effect() {
-        let with_witness = |rest: &str| {
-            let mut edit = crate::Edit::of(&text(3, rest)).unwrap();
-            edit.set_any_witness();
-            crate::parse(&edit.to_string()).unwrap().watchdog.unwrap()
-        };
-        let accepted = |watchdog: Watchdog| {
-            [3000, 4000, 4500, 5000].map(|lease_ms| {
-                let mut announced = watchdog.armed("n1");
-                announced.terms.lease_ms = lease_ms;
-                watchdog.is_in_effect("n1", announced)
-            })
-        };
-        let named = with_witness("lease_ms = 5000");
-        assert_eq!(with_witness(""), named);
-        assert_eq!(accepted(with_witness("")), [false, true, false, true]);
-        assert_eq!(accepted(named), [false, false, false, true]);
-        assert_eq!(with_witness(&disks("a")).former_lease_ms, None);
-        assert_eq!(read(3, "").unwrap().former_lease_ms, None);
     }
 
     #[test]

@@ -338,19 +338,15 @@ impl Config {
     }
 
     /// One of so many heartbeats is padded to the size in use, to prove it again; an even
-    /// number. A receiver with protocol 1 remembers sizes for four heartbeats only.
-    pub(crate) fn beats_per_proof(&self, protocol: u16) -> u64 {
-        if self.is_large() && protocol > 1 {
-            8
-        } else {
-            2
-        }
+    /// number.
+    pub(crate) fn beats_per_proof(&self) -> u64 {
+        if self.is_large() { 8 } else { 2 }
     }
 
     /// Datagrams that came are remembered for one to two of these: it holds two padded heartbeats.
     #[must_use]
     pub fn window_ms(&self) -> u64 {
-        self.interval_ms() * self.beats_per_proof(crate::PROTOCOL) * 2
+        self.interval_ms() * self.beats_per_proof() * 2
     }
 
     /// The settings that all nodes must agree on, for comparison with those of another node.

@@ -62,6 +62,8 @@ pub use warning::WitnessWait;
 
 use std::net::SocketAddr;
 
+use cmand_view::protocols::TOO_OLD;
+
 use crate::BootId;
 use crate::Incarnation;
 use crate::LinkId;
@@ -109,6 +111,8 @@ messages! {
         NodeRestarted { node: NodeId, incarnation: Incarnation } => INFO,
             "node restarted: node={node} incarnation={incarnation}";
         JoinRejected { conflict: IdConflict } => WARN, "join rejected: {conflict}";
+        PeerOutdated { node: NodeId, protocol: u16 } => WARN,
+            "node {node} {TOO_OLD}: protocol={protocol}";
         KeyActivated { key: Fingerprint, former: Fingerprint } => INFO,
             "new key activated: key={key} former={former}";
         KeySettled { key: Fingerprint } => INFO, "all members use the new key: key={key}";

@@ -101,6 +101,8 @@ pub use cmand_view::NodeId;
 pub use cmand_view::PAYLOAD_LIMIT;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
+#[cfg(feature = "serde")]
+pub use cmand_view::protocols;
 pub use config::Absent;
 pub use config::Config;
 pub use config::LiveConfig;
@@ -128,13 +130,11 @@ pub use node::Core;
 pub use node::PeerStatus;
 pub use node::Status;
 pub use open_vote::OpenVote;
-#[cfg(feature = "serde")]
 pub use services::changes;
 pub use services::reconfig::member_cannot_move;
 pub use services::tokens;
 pub use transport::LinkState;
 pub use transport::LinkStatus;
-pub use wire::PROTOCOL;
 
 /// The identity of a view. Views of the same number with different tags are views of different
 /// clusters, grown after a majority lost its memory.
@@ -147,8 +147,7 @@ pub struct ViewId {
 }
 
 impl ViewId {
-    /// The upper half of a provisional view's tag. A flag in the value would be malformed for
-    /// earlier releases.
+    /// The upper half of a provisional view's tag.
     const PROVISIONAL: u64 = 0x7072_6f76;
 
     pub(crate) fn new(number: u64, random: u64, is_provisional: bool) -> Self {

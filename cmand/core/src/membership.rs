@@ -44,10 +44,11 @@ pub use state::Standing;
 pub(crate) use state::State;
 pub(crate) use view::Delivery;
 pub use window::WINDOW_MS_MAX;
-pub(crate) use window::WINDOW_PROTOCOL;
 pub use window::WindowStatus;
 
 use std::collections::BTreeMap;
+
+use cmand_view::protocols;
 
 use self::permissive::Stalemate;
 use crate::BootId;
@@ -132,7 +133,7 @@ impl Membership {
     }
 
     pub(crate) fn limit_protocol(&mut self, protocol: u16) {
-        self.state.own_protocol = protocol.min(crate::wire::PROTOCOL);
+        self.state.own_protocol = protocol.min(protocols::CMAND.max);
     }
 
     /// The successor that this node has accepted, and that may be decided.
@@ -582,7 +583,7 @@ impl Membership {
             if let Some(tie) = tie.as_mut().filter(|it| state.tie.is_new(it)) {
                 state
                     .preference
-                    .apply(tie, cx.peers, view, state.protocol(cx.peers));
+                    .apply(tie, cx.peers, view, state.has_heard_all(cx.peers));
             }
         }
         state.tie.announce(tie, cx.out);

@@ -268,8 +268,6 @@ impl Core {
         {
             self.reviews += 1;
         }
-        let protocol = self.state().protocol(self.peers(now));
-        self.transport.set_protocol(protocol);
         if !self.has_stopped() {
             self.detector.report_changes(self.config.at(now), out);
         }
@@ -309,8 +307,6 @@ impl Core {
         }
         let peers = self.detector.peers(self.config.at(now), &self.transport);
         self.grants.note_view(peers, next);
-        // Safe for all members until the review determines the view's protocol.
-        self.transport.set_protocol(1);
         let (view, changes) = self.step(now, out, |it, cx| it.install(cx, decided));
         self.detector.report_changes(self.config.at(now), out);
         self.offers.note_view(&self.config);
@@ -344,11 +340,7 @@ impl Core {
                 self.restart(now, reason, dropped, out);
             }
             Standing::Joining => self.restart(now, reason, Vec::new(), out),
-            Standing::Member | Standing::Leaving => {
-                // A node of an earlier release gets no later proof that this one is running.
-                self.broadcast_heartbeat(now, out);
-                self.expel(now, reason, out);
-            }
+            Standing::Member | Standing::Leaving => self.expel(now, reason, out),
             Standing::Left | Standing::Expelled | Standing::Refused => {}
         }
     }

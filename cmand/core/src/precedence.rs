@@ -18,8 +18,7 @@
 //!   push. That node's objection must not undo the push, so the holder validates its file alone.
 //!
 //! A member that is presented a newer tentative file by anybody but a senior answers with its own
-//! file, which starts the dispute. Release 0.1.0 presents no file as tentative and takes every
-//! newer one, so no member depends on another's protocol.
+//! file, which starts the dispute.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -28,6 +28,8 @@ pub(crate) use session::is_proof;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use cmand_view::protocols::TOO_OLD;
+
 use crate::Config;
 use crate::Endpoint;
 use crate::Event;
@@ -288,6 +290,31 @@ impl Transport {
         }
     }
 
+    /// Reports a sender whose protocol is below the minimum. If `may_reject`, it is told why it
+    /// cannot join, and its daemon exits.
+    pub(crate) fn refuse_protocol(
+        &mut self,
+        now: Instant,
+        sender: Origin,
+        protocol: u16,
+        may_reject: bool,
+        out: &mut Output,
+    ) {
+        let node = sender.node;
+        let peer = self.peers.get_mut(&node);
+        if !peer.is_some_and(|peer| peer.rejections.admit(now)) {
+            return;
+        }
+        out.report(Event::PeerOutdated { node, protocol });
+        if may_reject {
+            let refuse = Message::Refuse {
+                incarnation: sender.incarnation,
+                text: format!("this node {TOO_OLD}"),
+            };
+            self.send_to(node, sender.at, &refuse, out);
+        }
+    }
+
     /// Records a [`Received::Undecryptable`] packet. A sender that keeps using an obsolete key is
     /// rejected under that key.
     pub(crate) fn note_undecryptable(
@@ -387,7 +414,7 @@ impl Transport {
             beat.links = links;
             if let Some(session) = self.session(node) {
                 session.stamp(now_us, at.link, &mut beat);
-                session.probe_mtu(env, at.link, serial, contact.protocol, &mut beat);
+                session.probe_mtu(env, at.link, serial, &mut beat);
             }
             self.send_to(node, at, &Message::Heartbeat(beat), out);
         }
@@ -417,11 +444,6 @@ impl Transport {
     /// The next message that this node sent to itself.
     pub(crate) fn next_loopback(&mut self) -> Option<Message> {
         self.sender.next_loopback()
-    }
-
-    /// Sets the protocol in which group messages are packed.
-    pub(crate) fn set_protocol(&mut self, protocol: u16) {
-        self.sender.set_protocol(protocol);
     }
 
     pub(crate) fn keyring(&self) -> &Keyring {

@@ -45,15 +45,14 @@
 //!               node u32 (of 4), wait_for_all bool; where any of them is not the default.
 //!               Ties 5 is a witness, whose identity u128 follows the list
 //! 19 Offer      digest u64, count u16, index u16, bytes
-//! 20 Run        view id, sequence u64, sender u32, number u64, list chunk, stable u64; from
-//!               protocol 2 on
+//! 20 Run        view id, sequence u64, sender u32, number u64, list chunk, stable u64
 //! 30 Lease      view id, node u32, option report (see `lease`)
-//! 31 Lease      the same with a report, and marks; from protocol 4 on
-//! 32 Marks      marks; from protocol 4 on
-//! 33 Expelled   boot 16, incarnation u64, time u64; from protocol 4 on
+//! 31 Lease      the same with a report, and marks
+//! 32 Marks      marks
+//! 33 Expelled   boot 16, incarnation u64, time u64
 //! 34 Window     view id, serial (number u64, node u32), list node u32, left_ms u32,
-//!               wants_answer bool; from protocol 4 on
-//! 35 Promise    as 3, then settled u64, since u64, list node u32; from protocol 5 on
+//!               wants_answer bool
+//! 35 Promise    as 3, then settled u64, since u64, list node u32
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -67,7 +66,8 @@
 //! Unknown types, trailing bytes and values over a limit, such as a number of a
 //! view, round or message above 2^48, are malformed: the packet is dropped and
 //! counted. The version of all this is the packet's. Later releases add to it as
-//! [`PROTOCOL`] says.
+//! [`cmand_view::protocols`] says. Fields that need no agreement go at the end of the heartbeat,
+//! where a receiver ignores unknown ones.
 
 mod codec;
 mod decode;
@@ -84,15 +84,12 @@ mod tests;
 pub use codec::Malformed;
 pub(crate) use codec::Reader;
 pub(crate) use codec::Writer;
-pub(crate) use half::HALF_PROTOCOL;
 pub(crate) use half::HalfFields;
 pub(crate) use health::Disk;
-pub(crate) use health::HEALTH_PROTOCOL;
 pub(crate) use health::Health;
 pub(crate) use lease::Grant;
 pub(crate) use lease::LeaseFields;
 pub use lease::LeaseReport;
-pub(crate) use lease::MARKS_PROTOCOL;
 pub(crate) use packing::entries_of_run;
 pub(crate) use packing::pack;
 pub use pieces::Assembly;
@@ -102,6 +99,7 @@ pub(crate) use stamps::Stamps;
 
 use std::sync::Arc;
 
+use cmand_view::protocols;
 use cmand_view::watchdog::marks::Marks;
 
 use crate::BootId;
@@ -114,15 +112,6 @@ use crate::Ties;
 use crate::ViewId;
 use crate::endpoint::HeardOn;
 use crate::open_vote::OpenVote;
-
-/// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
-/// adds the health report in heartbeats, contests, and the wait for the state file. Protocol 4 adds
-/// the marks of poison-pill disks, and maintenance windows. Protocol 5 adds the heartbeats of
-/// expelled nodes, open votes in promises, and an agreed preference in ties.
-///
-/// Heartbeats announce this number, and a view uses the lowest one among its members. Fields that
-/// need no agreement go at the end of the heartbeat, where a receiver ignores unknown ones.
-pub const PROTOCOL: u16 = 5 + cfg!(feature = "next-release") as u16;
 
 /// What this build adds to its heartbeats after the health report.
 pub(crate) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {
@@ -357,6 +346,11 @@ pub struct Heartbeat {
 pub const LATER_LIMIT: usize = 64;
 
 impl Heartbeat {
+    /// Whether the sender's protocol is below the minimum.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.protocol < protocols::CMAND.min
+    }
+
     /// Whether this one gives no reason to think again about views and quorum where the other one
     /// of the same incarnation was taken into account.
     pub(crate) fn calls_for_the_same(&self, other: &Self) -> bool {
@@ -454,7 +448,7 @@ pub enum Message {
         /// A next view that the sender accepted in an earlier ballot and that may have been
         /// decided.
         pending: Option<(Ballot, Value)>,
-        /// The open vote of a sender without a view, from protocol 5 on.
+        /// The open vote of a sender without a view.
         open: Option<OpenVote>,
     },
     /// Answer to `Propose` or `Accept`: the sender has promised another ballot, or is in a later

@@ -49,11 +49,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         all: Vec::new(),
         remedies: Remedies::new(snapshot),
     };
-    let health = snapshot
-        .cmand
-        .as_ref()
-        .ok()
-        .and_then(|it| it.health.as_ref());
+    let health = snapshot.cmand.as_ref().ok().map(|cmand| &cmand.health);
     match &snapshot.cmand {
         Ok(cmand) => found.cmand(cmand),
         Err(error) => found.unavailable(Daemon::Cmand, error),
@@ -131,23 +127,6 @@ pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)>
         | Wait::View
         | Wait::Messages { .. } => (Check::LOCKSPACE_RECOVERING, "is recovering"),
     })
-}
-
-/// Whether a message of the node `reporter` says that only other nodes have armed outdated watchdog
-/// settings.
-///
-/// Releases before 0.4.0 say that wrongly of every node with today's default lease. They give the
-/// warning no code of its own, but their texts can no longer change.
-#[must_use]
-pub fn blames_other_watchdogs(reporter: &str, message: &str) -> bool {
-    let Some((_, rest)) = message.split_once("a change of [watchdog] is not yet in effect on ")
-    else {
-        return false;
-    };
-    let Some((names, _)) = rest.split_once(", so fencing may fail") else {
-        return false;
-    };
-    names.split(", ").all(|name| name != reporter)
 }
 
 fn has_failed(health: &Health, daemon: Daemon) -> bool {
@@ -263,12 +242,7 @@ impl Findings<'_> {
             let text = format!("a member supports only protocol {used}; this node has {known}");
             self.add(Check::MIXED_RELEASES, text);
         }
-        let Some(health) = &cmand.health else {
-            for trouble in &status.troubles {
-                self.add(Check::OTHER_WARNING, trouble);
-            }
-            return;
-        };
+        let health = &cmand.health;
         for (topic, message) in &health.warnings {
             let mut finding = of_topic(*topic, message);
             if let Some(remedy) = self.remedies.of_topic(*topic, &status.name) {
@@ -293,10 +267,6 @@ impl Findings<'_> {
         for warning in &health.peers {
             let is_sender = |it: &&cmand_client::Node| it.node == warning.node && it.heard;
             if let Some(node) = cmand.nodes.iter().find(is_sender) {
-                // This node's cmand judges the watchdogs of all members itself.
-                if blames_other_watchdogs(&node.name, &warning.message) {
-                    continue;
-                }
                 let mut finding = of_topic(warning.topic, &warning.message).reported_by(&node.name);
                 if let Some(remedy) = self.remedies.of_topic(warning.topic, &node.name) {
                     finding = finding.with_remedy(remedy);

@@ -46,9 +46,9 @@ pub struct Observation {
 /// The statistics of Conclave's dlm.ko.
 #[derive(Debug, Clone)]
 pub struct Module {
-    /// Lockspaces by name. The module of release 0.1.0 has no counters.
+    /// Lockspaces by name. One that has just been removed has no counters.
     pub lockspaces: BTreeMap<String, (dlm_client::Lockspace, Option<dlm_client::Counters>)>,
-    /// Read-ahead by lockspace. Modules before 0.3.0 have none.
+    /// Read-ahead by lockspace.
     pub read_ahead: BTreeMap<String, dlm_client::ReadAhead>,
     /// The other nodes.
     pub peers: Vec<dlm_client::Node>,
@@ -62,7 +62,7 @@ impl Module {
         let mut read_ahead = BTreeMap::new();
         let lockspaces = client.lockspaces().ok()?.into_iter().map(|it| {
             let counters = client.counters(&it.name).ok();
-            if let Ok(Some(counts)) = client.read_ahead(&it.name) {
+            if let Ok(counts) = client.read_ahead(&it.name) {
                 read_ahead.insert(it.name.clone(), counts);
             }
             (it.name.clone(), (it, counters))

@@ -153,14 +153,14 @@ fn members(cmand: &Cmand) -> Headline {
         .iter()
         .filter(|it| it.member && it.heard)
         .count();
-    let margin = cmand.health.as_ref().filter(|_| cmand.status.quorate);
+    let margin = cmand.status.quorate.then_some(&cmand.health);
     let detail = margin.map(|it| format!("can lose {}", text::count(it.losses_survived, "node")));
     let tone = if up == all { Tone::Good } else { Tone::Warn };
     (tone, format!("{up} of {all}"), detail.unwrap_or_default())
 }
 
 fn fencing(snapshot: &Snapshot) -> Result<Headline, &Unavailable> {
-    let health = snapshot.cmand.iter().find_map(|it| it.health.as_ref());
+    let health = snapshot.cmand.as_ref().ok().map(|cmand| &cmand.health);
     let fenced = match &snapshot.fenced {
         Err(it) if it.cause != Cause::Hung && health.is_some_and(|it| !it.fencing_enabled) => {
             return Ok((Tone::Plain, "Disabled".into(), String::new()));

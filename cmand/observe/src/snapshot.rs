@@ -56,8 +56,8 @@ pub struct Cmand {
     pub status: cmand_client::Status,
     /// As in `cman_tool nodes`.
     pub nodes: Vec<cmand_client::Node>,
-    /// Warnings and margins; none from release 0.1.0.
-    pub health: Option<Health>,
+    /// Warnings and margins.
+    pub health: Health,
     /// The last failure, if one is known.
     pub timeline: Option<Timeline>,
     /// The links that have round-trip times.
@@ -71,7 +71,7 @@ pub struct Fenced {
     pub status: fenced_client::Status,
     /// As in `fence_tool history`, oldest first.
     pub history: Vec<fenced_client::Past>,
-    /// As in `fence_tool storage status`; empty from releases before 0.4.0.
+    /// As in `fence_tool storage status`.
     pub storage: fenced_client::storage::Storage,
 }
 
@@ -111,8 +111,7 @@ impl Snapshot {
                 status.is_ok_and(|it| it.clients.iter().any(|it| it == daemon.name()))
             }
             Daemon::FencedWatchdog => {
-                let health = self.cmand.iter().flat_map(|it| &it.health);
-                let mut warnings = health.flat_map(|it| &it.warnings);
+                let mut warnings = self.cmand.iter().flat_map(|cmand| &cmand.health.warnings);
                 status.is_ok_and(|it| it.watchdog.is_some())
                     && !warnings.any(|(topic, _)| *topic == Topic::Lease)
             }
@@ -171,25 +170,17 @@ fn has_module() -> bool {
     Path::new("/sys/kernel/dlm").exists() || Path::new("/sys/module/dlm").exists()
 }
 
-/// Tolerates a daemon that is too old for a request.
-fn optional<T>(result: Result<T, Unavailable>) -> Result<Option<T>, Unavailable> {
-    match result {
-        Err(error) if error.cause == Cause::Unsupported => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 fn cmand(session: &Session, detail: Detail) -> Result<Cmand, Unavailable> {
     let mut cmand = Cmand {
         status: *ask!(session, cmand_client, Status)?,
         nodes: ask!(session, cmand_client, Nodes)?,
-        health: optional(ask!(session, cmand_client, Health))?.map(|health| *health),
+        health: *ask!(session, cmand_client, Health)?,
         round_trips: Vec::new(),
         timeline: None,
     };
     if detail == Detail::Full {
-        cmand.round_trips = optional(ask!(session, cmand_client, RoundTrips))?.unwrap_or_default();
-        let timeline = optional(ask!(session, cmand_client, Timeline))?.flatten();
+        cmand.round_trips = ask!(session, cmand_client, RoundTrips)?;
+        let timeline = ask!(session, cmand_client, Timeline)?;
         cmand.timeline = timeline.map(|timeline| *timeline);
     }
     Ok(cmand)
@@ -203,7 +194,7 @@ fn fenced(session: &Session, detail: Detail) -> Result<Fenced, Unavailable> {
     };
     if detail == Detail::Full {
         fenced.history = ask!(session, fenced_client, History)?;
-        fenced.storage = optional(ask!(session, fenced_client, Storage))?.unwrap_or_default();
+        fenced.storage = ask!(session, fenced_client, Storage)?;
     }
     Ok(fenced)
 }

@@ -50,7 +50,7 @@ pub struct ClientFrame<Q> {
     pub request: Q,
 }
 
-/// A [`ClientFrame`] with the field that [`call`] adds. Earlier releases ignore it.
+/// A [`ClientFrame`] with the field that [`call`] adds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope<Q> {
     pub(crate) id: u64,

@@ -114,8 +114,8 @@ impl StateWriter {
         self.keep_with_note(text, None, done);
     }
 
-    /// The same with a *note*, which is replaced with the text and which earlier releases do
-    /// not see. It is dropped if the file system cannot store it, but an outdated one never stays.
+    /// The same with a *note*, which is replaced with the text. It is dropped if the file
+    /// system cannot store it, but an outdated one never stays.
     pub fn keep_with_note(
         &self,
         text: Vec<u8>,

@@ -30,14 +30,6 @@ pub(super) fn execute(
             let mismatched = core.accept_config(now, fx);
             return Some(Notice::Reply(caller?, Ok(Reply::Accepted(mismatched))));
         }
-        Request::Lease {
-            node,
-            boot_id,
-            revoke,
-        } => {
-            let (lease, _) = core.query_lease(now, (node, boot_id), revoke, fx);
-            return Some(Notice::Reply(caller?, Ok(Reply::Lease(lease))));
-        }
         Request::PillLease {
             node,
             boot_id,

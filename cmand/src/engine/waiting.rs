@@ -132,10 +132,7 @@ impl Waiting {
             // If these were held, they could take effect after their caller has given up.
             Command::Request(
                 Some(caller),
-                Request::AcceptConfig
-                | Request::Maintenance { .. }
-                | Request::Lease { .. }
-                | Request::PillLease { .. },
+                Request::AcceptConfig | Request::Maintenance { .. } | Request::PillLease { .. },
             ) => notices.send(Notice::Reply(caller, Err(RequestError::NotStarted))),
             Command::FailGroup(group) => self.held.retain(|held| !is_for_group(held, &group)),
             // These are repeated, or refer to nothing while there is no core.
@@ -143,8 +140,7 @@ impl Waiting {
             | Command::ClientAnswered(_)
             | Command::ClientGone(_)
             | Command::Stored(_)
-            | Command::Account(_)
-            | Command::Warnings(_)
+            | Command::Tell(_)
             | Command::Claim(_)
             | Command::WitnessAnswered(..)
             | Command::WitnessRecorded(..)

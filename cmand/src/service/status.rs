@@ -58,7 +58,7 @@ pub(super) fn status(
     cmand_client::Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol: core.protocol,
-        protocol_max: cmand_core::PROTOCOL,
+        protocol_max: cmand_core::protocols::CMAND.max,
         config_version: config.cluster.config_version,
         cluster: config.cluster.name.clone(),
         key: core.key.to_string(),

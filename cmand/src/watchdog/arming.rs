@@ -68,26 +68,21 @@ impl Arming {
 
     /// Arms, and returns the terms to announce.
     pub(super) fn attempt(&self) -> Result<(Terms, Status), CallError> {
-        let (arm, identity) = (self.arm.clone(), self.identity.clone());
-        let request = if self.call(CALL_LIMIT, &Request::Status)?.version.is_some() {
-            Request::ArmDriver { arm, identity }
-        } else if identity.is_none() {
-            Request::Arm(arm)
-        } else {
-            return Err(invalid(
-                "fenced-watchdog is of an earlier release, and cannot select a device by \
-                 identity; restart it, or reboot if its driver has nowayout",
-            ));
+        let request = Request::ArmDriver {
+            arm: self.arm.clone(),
+            identity: self.identity.clone(),
         };
         let status = self.call(ARM_LIMIT, &request)?;
-        let terms = worst_case(&status).ok_or_else(|| invalid("the reply has no terms"))?;
+        let terms = status
+            .terms
+            .ok_or_else(|| invalid("the reply has no terms"))?;
         Ok((terms, status))
     }
 
     /// Arms a holder again that was restarted in standby, and so knows nothing of this process.
     /// Fails if its device may now reset later than this node has announced.
     pub(super) fn maintain(&self, announced: Terms) -> Result<(), CallError> {
-        let terms = match worst_case(&self.call(CALL_LIMIT, &Request::Status)?) {
+        let terms = match self.call(CALL_LIMIT, &Request::Status)?.terms {
             Some(terms) => terms,
             None => self.attempt()?.0,
         };
@@ -100,28 +95,6 @@ impl Arming {
     }
 }
 
-/// The terms that cover an armed holder's driver. The holder of 0.2.0 does not identify it.
-fn worst_case(status: &Status) -> Option<Terms> {
-    let terms = status.terms?;
-    Some(match &status.driver {
-        Some(driver) => terms.with_timeout(driver.expiry_ms),
-        None => terms.for_unknown_driver(),
-    })
-}
-
 fn invalid(message: &str) -> CallError {
     Refusal::new(RefusalKind::Invalid, message).into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_holder_that_names_no_driver_may_have_one_with_two_stages() {
-        let reply = r#"{"phase": "standby", "lease_left_ms": null, "warnings": [], "terms":
-            {"lease_ms": 3000, "timeout_ms": 3000, "reset_ms": 300, "drift_percent": 5}}"#;
-        let terms = worst_case(&serde_json::from_str(reply).unwrap());
-        assert_eq!(terms, Some(Terms::DEFAULT.with_timeout(6600)));
-    }
 }

@@ -45,7 +45,7 @@ impl Exchange {
             for mut all in requests {
                 all.retain(|(armed, peer)| armed.disks == config.armed(&peer.node).disks);
                 let request = Request::Peers(all.into_iter().map(|(_, peer)| peer).collect());
-                // The renewals report a failed holder. One of release 0.2.0 refuses the request.
+                // The renewals report a failed holder.
                 let reply = client::call::<_, Status, ()>(DAEMON, &socket, CALL_LIMIT, &request);
                 if let Ok(status) = reply {
                     let _ = replies.try_send(status.marks());

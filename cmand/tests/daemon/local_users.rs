@@ -91,7 +91,7 @@ fn root_connects_while_another_user_has_filled_the_listen_queues() {
         let reply = format!("{:?}", receiver.next().await.unwrap());
         assert!(reply.contains("Ok(Status("), "{reply}");
     });
-    // Programs of earlier releases know only the public sockets.
+    // Root can use the public sockets too.
     assert_token(UnixStream::connect(&paths[1]).unwrap());
     assert!(n1.log().matches("client refused").count() < 10);
 }

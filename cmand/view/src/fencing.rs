@@ -32,8 +32,8 @@ pub struct Tie {
         serde(default, skip_serializing_if = "Option::is_none")
     )]
     pub preferred: Option<NodeId>,
-    /// Whether the other node cannot be sure of a different preference. It is `None` if either runs
-    /// a release before 0.4.0, and `preferred` then ignores lockspaces.
+    /// Whether the other node cannot be sure of a different preference. It is `None` without a
+    /// view, or if cmand has no heartbeat of the silent incarnation. There is then no preference.
     #[cfg_attr(
         feature = "serde",
         serde(default, skip_serializing_if = "Option::is_none")

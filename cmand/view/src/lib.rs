@@ -12,6 +12,7 @@ mod group_view;
 pub mod groups;
 mod instant;
 mod member;
+pub mod protocols;
 mod round_trips;
 mod view;
 pub mod watchdog;

@@ -13,6 +13,8 @@ mod resync;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use cmand_view::protocols::DLM_CONTROLD;
+
 use crate::BootId;
 use crate::Departure;
 use crate::GROUP_PREFIX;
@@ -44,9 +46,6 @@ use crate::report::Wait;
 use crate::runs::Runs;
 use crate::wire::Directory;
 use crate::wire::Message;
-use crate::wire::RUNS_COMMANDS;
-use crate::wire::Range;
-use crate::wire::SAYS_DIRECTORY;
 use crate::wire::WEIGHT_MAX;
 
 use conditions::Step;
@@ -63,8 +62,6 @@ const EACCES: i32 = 13;
 pub struct Config {
     /// Id of this node in the configuration.
     pub node: NodeId,
-    /// Versions of the daemons' protocol it can follow; [`crate::wire::PROTOCOL_RANGE`].
-    pub protocol: Range,
     /// Shares of every directory that this node keeps; see [`Directory::weight`].
     pub weight: u32,
     /// Lockspaces that are to have no directory.
@@ -79,16 +76,10 @@ impl Config {
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
-            protocol: crate::wire::PROTOCOL_RANGE,
             weight: Directory::default().weight,
             nodir: BTreeSet::new(),
             module: Module::Conclave,
         }
-    }
-
-    /// Whether it has something to say of directories.
-    fn is_special(&self) -> bool {
-        self.weight != Directory::default().weight || !self.nodir.is_empty()
     }
 }
 
@@ -459,16 +450,16 @@ impl Controld {
             self.config.node,
         );
         if group.members.contains(&self.config.node) {
-            let agreement = self.own.go_on(self.config.protocol);
+            let agreement = self.own.agree(DLM_CONTROLD);
             self.note_agreement(agreement, fx);
         }
         if group.members.contains(&self.config.node) && !group.joined.is_empty() {
             let message = Message::Protocol {
-                range: self.config.protocol,
+                range: DLM_CONTROLD,
                 running: self.own.running(),
                 holds: self.own.announced(),
                 unfenced: self.fencing.accused(),
-                view: Some(group.number),
+                view: group.number,
             };
             fx.push(Effect::Send {
                 group: OWN_GROUP.into(),
@@ -601,23 +592,14 @@ impl Controld {
                 self.fencing.inherit(now, node, boot_id, self.view.as_ref());
             }
         }
-        let ours = self.config.protocol;
-        let agreement = self.own.introduce(from, introduction, ours);
+        let agreement = self.own.introduce(from, introduction, DLM_CONTROLD);
         self.note_agreement(agreement, fx);
     }
 
     fn note_agreement(&mut self, agreement: Agreement, fx: &mut Vec<Effect>) {
         match agreement {
             Agreement::Pending => {}
-            Agreement::Agreed(version) => {
-                fx.push(Effect::Notice(Notice::Agreed { version }));
-                if version < RUNS_COMMANDS {
-                    self.runs.give_up();
-                }
-                if version < SAYS_DIRECTORY && self.config.is_special() {
-                    fx.push(Effect::Notice(Notice::DirectoryUnsaid));
-                }
-            }
+            Agreement::Agreed(version) => fx.push(Effect::Notice(Notice::Agreed { version })),
             Agreement::Refused(version) => fx.push(Effect::Notice(Notice::Refused { version })),
         }
     }
@@ -736,13 +718,9 @@ impl Controld {
                 Step::Wait(wait) => return self.tell(name, wait, fx),
                 Step::Send => {
                     let fresh = lockspace.is_fresh();
-                    let directory = if self.own.running() >= Some(SAYS_DIRECTORY) {
-                        Directory {
-                            weight: self.config.weight,
-                            nodir: lockspace.nodir || self.config.nodir.contains(name),
-                        }
-                    } else {
-                        Directory::default()
+                    let directory = Directory {
+                        weight: self.config.weight,
+                        nodir: lockspace.nodir || self.config.nodir.contains(name),
                     };
                     let Some(change) = lockspace.change.as_mut() else {
                         return;

@@ -126,8 +126,6 @@ pub enum Notice {
         /// Version that all of them can follow and now do.
         version: u16,
     },
-    /// The agreed protocol is so old that the directory settings have no effect.
-    DirectoryUnsaid,
     /// The others follow a protocol that this daemon cannot; it must end.
     Refused {
         /// Version the others follow; none if the daemons have no version in common.

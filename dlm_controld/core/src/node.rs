@@ -23,7 +23,7 @@ use crate::plock::is_plock_message;
 use crate::runs::RunError;
 use crate::runs::Targets;
 
-/// Why a node is fenced whose daemon exits after an [`Output::Running`] above 0.
+/// Why a node is fenced whose daemon exits after an [`Output::Running`] of `true`.
 pub const EXIT_REASON: &str = "dlm_controld exited with active lockspaces";
 
 /// Whether a group message belongs to the POSIX locks.
@@ -109,7 +109,6 @@ impl Node {
         posix: &mut Desk,
         fx: &mut Vec<desk::Effect>,
     ) -> bool {
-        posix.follow(self.lockspaces.protocol());
         match input {
             Input::Message {
                 group,
@@ -138,7 +137,6 @@ impl Node {
         match input {
             Input::Begin => core.handle_begin(fx),
             Input::View(view) => {
-                // Not at startup, when the refusal of an older cmand would be fatal.
                 if !view.quorate && !self.running.is_empty() {
                     out.push(Output::WatchRemnant);
                 }
@@ -160,7 +158,9 @@ impl Node {
                 core.set_awaits_unfencing(awaits_unfencing);
                 core.handle_fence(now, state, fx);
             }
-            Input::FencedReconnected => out.extend(self.running.first().map(|_| self.count())),
+            Input::FencedReconnected => {
+                out.extend(self.running.first().map(|_| self.running_output()))
+            }
             Input::Join { name, flags } => core.handle_join(now, &name, flags, fx),
             Input::Leave { name, recover } => core.handle_leave(now, &name, recover, fx),
             Input::Recovered(name) => core.handle_recovered(&name),
@@ -193,7 +193,7 @@ impl Node {
             if let Effect::Start(start) = &effect {
                 // fenced must guard this daemon before the lockspace runs.
                 if self.running.insert(start.lockspace.clone()) {
-                    out.push(self.count());
+                    out.push(self.running_output());
                 }
                 posix.handle_start(&start.lockspace, start.change, &mut after);
             }
@@ -204,12 +204,12 @@ impl Node {
             .running
             .extract_if(.., |name| !self.lockspaces.has_lockspace(name));
         if left.count() > 0 {
-            out.push(self.count());
+            out.push(self.running_output());
         }
     }
 
-    fn count(&self) -> Output {
-        Output::Running(u32::try_from(self.running.len()).unwrap_or(u32::MAX))
+    fn running_output(&self) -> Output {
+        Output::Running(!self.running.is_empty())
     }
 
     /// Whether the daemon can continue after cmand has refused a request.

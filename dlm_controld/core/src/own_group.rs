@@ -4,23 +4,19 @@
 //!
 //! The daemons use the highest version that all members support, and renegotiate whenever one joins
 //! or departs. A rolling upgrade therefore ends on the new version, and a rolled-back node can
-//! rejoin. The exception is a version below [`FOLLOWS_MEMBERS`]: a running group never switches to
-//! or from one, and refuses a daemon that does not support the active version.
+//! rejoin. A running group keeps its version beside a daemon that has none in common with it, and
+//! that daemon exits.
 //!
 //! Members receive messages in total order, but a joiner has not seen the earlier ones. So after
 //! every join, each member sends a new introduction, tagged with the number of that group view.
 //! Only introductions with that tag count, and all members decide from the same set.
-//!
-//! Compatibility: the tag is optional on the wire. A daemon that omits it counts every introduction
-//! and does not renegotiate after a departure. While such a daemon is a member, all members do the
-//! same.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use cmand_view::protocols::Versions;
+
 use crate::NodeId;
-use crate::wire::FOLLOWS_MEMBERS;
-use crate::wire::Range;
 
 /// The group of all daemons.
 pub const OWN_GROUP: &str = "dlm:controld";
@@ -28,11 +24,11 @@ pub const OWN_GROUP: &str = "dlm:controld";
 /// A member as it introduced itself.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Introduction {
-    pub(crate) range: Range,
+    pub(crate) range: Versions,
     /// The version it follows already.
     pub(crate) running: Option<u16>,
-    /// The group view that this introduction belongs to; `None` if the sender omits the tag.
-    pub(crate) view: Option<u64>,
+    /// The group view that this introduction belongs to.
+    pub(crate) view: u64,
 }
 
 /// The outcome of an introduction.
@@ -104,29 +100,16 @@ impl OwnGroup {
         &mut self,
         from: NodeId,
         introduction: Introduction,
-        ours: Range,
+        ours: Versions,
     ) -> Agreement {
         self.introductions.insert(from, introduction);
         self.agree(ours)
     }
 
-    /// Renegotiates after members have departed, since only their introductions may have been
-    /// missing. Does nothing while a member omits the view tag (see the module documentation).
-    pub(crate) fn go_on(&mut self, ours: Range) -> Agreement {
-        if self.has_old() {
-            return Agreement::Pending;
-        }
-        self.agree(ours)
-    }
-
-    /// Whether any member's introduction lacks the view tag.
-    fn has_old(&self) -> bool {
-        self.introductions.values().any(|one| one.view.is_none())
-    }
-
-    fn agree(&mut self, ours: Range) -> Agreement {
-        let has_old = self.has_old();
-        let counts = |one: &Introduction| has_old || one.view == Some(self.grown);
+    /// Negotiates the version. This is also due after members have departed, since only their
+    /// introductions may have been missing.
+    pub(crate) fn agree(&mut self, ours: Versions) -> Agreement {
+        let counts = |one: &Introduction| one.view == self.grown;
         let complete = self
             .members
             .iter()
@@ -137,10 +120,8 @@ impl OwnGroup {
         let all = || self.introductions.values();
         let newest = all().map(|one| one.range.max).min();
         let newest = newest.filter(|version| all().all(|one| one.range.contains(*version)));
-        let version = match self.running.or_else(|| all().find_map(|one| one.running)) {
-            Some(version) if newest.min(Some(version)) < Some(FOLLOWS_MEMBERS) => Some(version),
-            Some(_) | None => newest,
-        };
+        let active = self.running.or_else(|| all().find_map(|one| one.running));
+        let version = newest.or(active);
         match version {
             Some(_) if version == self.running => Agreement::Pending,
             Some(version) if ours.contains(version) => {
@@ -198,13 +179,13 @@ mod tests {
         group
     }
 
-    fn range(min: u16, max: u16) -> Range {
-        Range { min, max }
+    fn range(min: u16, max: u16) -> Versions {
+        Versions { min, max }
     }
 
     /// A member's introduction in the first view.
     fn says(min: u16, max: u16, running: Option<u16>) -> Introduction {
-        let (range, view) = (range(min, max), Some(1));
+        let (range, view) = (range(min, max), 1);
         Introduction {
             range,
             running,
@@ -224,29 +205,27 @@ mod tests {
             Agreement::Agreed(2)
         );
         assert_eq!(group.running(), Some(2));
-        let later = group.introduce(B, says(1, 1, None), range(1, 3));
-        assert_eq!(later, Agreement::Pending, "agreed once");
     }
 
     #[test]
     fn the_version_rises_and_falls_with_the_members() {
-        let (mut group, ours) = (group(), range(1, 4));
-        group.introduce(A, says(1, 4, None), ours);
+        let (mut group, ours) = (group(), range(3, 4));
+        group.introduce(A, says(3, 4, None), ours);
         assert_eq!(
             group.introduce(B, says(1, 3, None), ours),
             Agreement::Agreed(3)
         );
         group.depart(B);
         group.set_members(2, &[A], &[], A);
-        assert_eq!(group.go_on(ours), Agreement::Agreed(4));
+        assert_eq!(group.agree(ours), Agreement::Agreed(4));
         for (view, max, of_member, of_joiner) in [
             (3, 2, Agreement::Pending, Agreement::Refused(Some(4))),
             (4, 4, Agreement::Pending, Agreement::Agreed(4)),
             (5, 3, Agreement::Agreed(3), Agreement::Agreed(3)),
         ] {
             let said = |max, running| Introduction {
-                view: Some(view),
-                ..says(1, max, running)
+                view,
+                ..says(if max == 4 { 3 } else { 1 }, max, running)
             };
             let hear = |group: &mut OwnGroup, own, ours| {
                 group.set_members(view, &[A, B], &[B], own);
@@ -262,15 +241,11 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_takes_the_version_in_force_or_is_refused() {
+    fn a_newcomer_without_the_active_version_is_refused() {
         let mut newcomer = group();
-        newcomer.introduce(A, says(2, 3, None), range(2, 3));
-        let answer = newcomer.introduce(B, says(1, 2, Some(1)), range(2, 3));
-        assert_eq!(answer, Agreement::Refused(Some(1)));
-        let mut newcomer = group();
-        newcomer.introduce(A, says(1, 3, None), range(1, 3));
-        let answer = newcomer.introduce(B, says(1, 3, Some(1)), range(1, 3));
-        assert_eq!(answer, Agreement::Agreed(1));
+        newcomer.introduce(A, says(5, 5, None), range(5, 5));
+        let answer = newcomer.introduce(B, says(1, 4, Some(4)), range(5, 5));
+        assert_eq!(answer, Agreement::Refused(Some(4)));
     }
 
     #[test]
@@ -313,54 +288,33 @@ mod tests {
         assert!(!group.depart(A));
     }
 
-    /// C, which knows only version 1, joins A and B and is gone soon. D joins meanwhile and hears
-    /// late what A said when nothing was agreed.
+    /// D joins, and hears late what A and B said in the view before.
     #[test]
     fn what_was_said_before_somebody_joined_does_not_count() {
-        let (c, d, ours) = (NodeId(3), NodeId(4), range(1, 2));
-        let of = |view, max, running| Introduction {
+        let (d, ours) = (NodeId(4), range(1, 2));
+        let of = |view| Introduction {
             view,
-            ..says(1, max, running)
+            ..says(1, 2, None)
         };
-        for (is_old, expected) in [(false, 1), (true, 2)] {
-            let view = |number| (!is_old).then_some(number);
-            let mut joiner = OwnGroup::default();
-            joiner.set_members(3, &[A, B, c, d], &[d], d);
-            joiner.introduce(A, of(view(2), 2, None), ours);
-            joiner.introduce(B, of(view(2), 2, None), ours);
-            joiner.depart(c);
-            joiner.set_members(4, &[A, B, d], &[], d);
-            let mut last = joiner.introduce(d, of(Some(3), 2, None), ours);
-            for node in [A, B] {
-                if last == Agreement::Pending {
-                    last = joiner.introduce(node, of(view(3), 2, Some(1)), ours);
-                }
-            }
-            // Without view tags, the stale introductions count.
-            assert_eq!(last, Agreement::Agreed(expected));
+        let mut joiner = OwnGroup::default();
+        joiner.set_members(3, &[A, B, d], &[d], d);
+        for (node, view) in [(A, 2), (B, 2), (d, 3), (A, 3)] {
+            assert_eq!(joiner.introduce(node, of(view), ours), Agreement::Pending);
         }
+        assert_eq!(joiner.introduce(B, of(3), ours), Agreement::Agreed(2));
     }
 
     #[test]
     fn who_departs_without_a_word_keeps_nobody_waiting() {
         let c = NodeId(3);
-        for is_old in [false, true] {
-            let mut group = OwnGroup::default();
-            group.set_members(1, &[A, B, c], &[A, B, c], A);
-            let mut other = says(1, 3, None);
-            if is_old {
-                other.view = None;
-            }
-            for (node, one) in [(A, says(1, 3, None)), (B, other)] {
-                assert_eq!(group.introduce(node, one, range(1, 3)), Agreement::Pending);
-            }
-            group.depart(c);
-            group.set_members(2, &[A, B], &[], A);
-            let expected = match is_old {
-                true => Agreement::Pending,
-                false => Agreement::Agreed(3),
-            };
-            assert_eq!(group.go_on(range(1, 3)), expected);
+        let mut group = OwnGroup::default();
+        group.set_members(1, &[A, B, c], &[A, B, c], A);
+        for node in [A, B] {
+            let answer = group.introduce(node, says(1, 3, None), range(1, 3));
+            assert_eq!(answer, Agreement::Pending);
         }
+        group.depart(c);
+        group.set_members(2, &[A, B], &[], A);
+        assert_eq!(group.agree(range(1, 3)), Agreement::Agreed(3));
     }
 }

@@ -34,9 +34,9 @@ pub enum RunError {
     /// The command line is refused.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// No protocol is agreed, or one before [`crate::wire::RUNS_COMMANDS`].
-    #[error("this node has not joined the cluster, or another node's dlm_controld is too old")]
-    Protocol,
+    /// The daemons have not agreed on a protocol yet.
+    #[error("this node has not joined the cluster")]
+    NotJoined,
     /// The one node that was asked for does not run the daemon.
     #[error("dlm_controld is not running on node {0}")]
     Absent(NodeId),
@@ -86,13 +86,6 @@ impl Runs {
     pub(crate) fn note_departure(&mut self, node: NodeId) {
         for (_, progress) in &mut self.0 {
             progress.waiting.remove(&node);
-        }
-    }
-
-    /// The protocol has fallen to a version without runs, so no more answers come.
-    pub(crate) fn give_up(&mut self) {
-        for (_, progress) in &mut self.0 {
-            progress.failed.append(&mut progress.waiting);
         }
     }
 }

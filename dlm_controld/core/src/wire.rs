@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use cmand_view::protocols::Versions;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -27,32 +28,6 @@ use crate::NodeId;
 /// Version of these messages.
 pub const VERSION: u32 = 1;
 
-/// Versions of the daemons' protocol that this one can follow.
-pub const PROTOCOL_RANGE: Range = Range {
-    min: 1,
-    max: 5 + cfg!(feature = "next-release") as u16,
-};
-
-/// First version in which a `start` can speak of the directory. In an older one nobody's may:
-/// a daemon that skips it would have its kernel look for masters elsewhere than the others.
-pub const SAYS_DIRECTORY: u16 = 2;
-
-/// First version in which a cancel ends at once the waiting for a POSIX lock in a file that its
-/// owner has not given up yet. All members must do the same with it.
-pub const CANCELS_RECALLED: u16 = 3;
-
-/// First version that daemons leave and return to while they run, all at one place in the order of
-/// messages. Features of later versions must tolerate being switched on and off while lockspaces
-/// run.
-pub const FOLLOWS_MEMBERS: u16 = 3;
-
-/// First version with `run` and `ran`.
-pub const RUNS_COMMANDS: u16 = 4;
-
-/// First version in which a node can claim a busy file's POSIX locks, and each node finds its own
-/// deadlocks instead of the replicated table.
-pub const BUSY_FILES: u16 = 5;
-
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
 /// all members in one piece of memory.
 pub const WEIGHT_MAX: u32 = 100;
@@ -61,23 +36,6 @@ pub const WEIGHT_MAX: u32 = 100;
 /// the largest cluster is shorter.
 pub const LENGTH_LIMIT: usize = 16 * 1024;
 
-/// The oldest and the newest version of something.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Range {
-    /// Oldest version, itself included.
-    pub min: u16,
-    /// Newest version, itself included.
-    pub max: u16,
-}
-
-impl Range {
-    /// Whether a version is in it.
-    #[must_use]
-    pub fn contains(self, version: u16) -> bool {
-        (self.min..=self.max).contains(&version)
-    }
-}
-
 /// A message from one daemon to a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -85,7 +43,7 @@ pub enum Message {
     /// The protocol versions that the sender can follow, and what a newcomer must know.
     Protocol {
         /// Versions that the sender can follow.
-        range: Range,
+        range: Versions,
         /// Version that the sender follows; none before one was agreed on.
         running: Option<u16>,
         /// Whether its kernel may have lockspaces.
@@ -93,10 +51,8 @@ pub enum Message {
         /// Nodes whose daemon failed with lockspaces in the kernel, and that
         /// are not fenced yet, with the boot to end where it is known.
         unfenced: BTreeMap<NodeId, Option<BootId>>,
-        /// Number of the group view that the sender introduces itself in; none from daemons of
-        /// before.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        view: Option<u64>,
+        /// Number of the group view that the sender introduces itself in.
+        view: u64,
     },
     /// Whether the sender's kernel may have lockspaces from now on.
     Holds {
@@ -110,14 +66,13 @@ pub enum Message {
         /// Whether the sender's kernel was never started in this lockspace, so
         /// that it does not know who failed before.
         fresh: bool,
-        /// The sender's part in the lockspace's directory; left out where it is the default. From
-        /// [`SAYS_DIRECTORY`] on.
+        /// The sender's part in the lockspace's directory; left out where it is the default.
         #[serde(default, skip_serializing_if = "Directory::is_plain")]
         directory: Directory,
     },
     /// The sender will leave; the others must recover as if it had failed.
     Leaving,
-    /// The sender asks nodes to run a command. From [`RUNS_COMMANDS`] on.
+    /// The sender asks nodes to run a command.
     Run {
         /// Names the run; unique in the cluster.
         id: String,
@@ -126,7 +81,7 @@ pub enum Message {
         /// The command line; see [`crate::runs::Command`].
         command: String,
     },
-    /// The sender's result of a run. From [`RUNS_COMMANDS`] on.
+    /// The sender's result of a run.
     Ran {
         /// Names the run.
         id: String,
@@ -224,7 +179,7 @@ mod tests {
 
     #[test]
     fn every_message_has_its_golden_bytes() {
-        let range = Range { min: 1, max: 3 };
+        let range = Versions::new(1, 3);
         let unfenced = BTreeMap::from([(NodeId(3), Some(BootId([0xab; 16]))), (NodeId(5), None)]);
         let cases = [
             (
@@ -233,19 +188,9 @@ mod tests {
                     running: Some(1),
                     holds: true,
                     unfenced,
-                    view: Some(4),
+                    view: 4,
                 },
                 r#"{"protocol":{"range":{"min":1,"max":3},"running":1,"holds":true,"unfenced":{"3":"abababab-abab-abab-abab-abababababab","5":null},"view":4}}"#,
-            ),
-            (
-                Message::Protocol {
-                    range,
-                    running: None,
-                    holds: false,
-                    unfenced: BTreeMap::new(),
-                    view: None,
-                },
-                r#"{"protocol":{"range":{"min":1,"max":3},"running":null,"holds":false,"unfenced":{}}}"#,
             ),
             (
                 Message::Holds { holds: false },
@@ -323,8 +268,8 @@ mod tests {
         #[test]
         fn damaged_messages_never_panic(at in 0usize..200, with in any::<u8>()) {
             let unfenced = BTreeMap::from([(NodeId(3), None)]);
-            let range = PROTOCOL_RANGE;
-            let (running, holds, view) = (Some(1), true, Some(4));
+            let range = cmand_view::protocols::DLM_CONTROLD;
+            let (running, holds, view) = (Some(1), true, 4);
             let message = Message::Protocol { range, running, holds, unfenced, view };
             let mut bytes = message.encode();
             let at = at % bytes.len();

@@ -29,7 +29,6 @@ use dlm_controld_core::Start;
 use dlm_controld_core::View;
 use dlm_controld_core::wire::Directory;
 use dlm_controld_core::wire::Message;
-use dlm_controld_core::wire::PROTOCOL_RANGE;
 
 /// `1,2` as nodes; `-` as none.
 fn nodes(text: &str) -> Vec<NodeId> {
@@ -63,20 +62,12 @@ fn departures(text: &str) -> Vec<(NodeId, Departure)> {
 
 fn message(words: &[&str]) -> Message {
     match words {
-        // With the number of the group view, or from a daemon of before.
-        ["view", of, rest @ ..] => {
-            let mut message = message(rest);
-            if let Message::Protocol { view, .. } = &mut message {
-                *view = Some(number(of));
-            }
-            message
-        }
-        ["protocol", holds, running @ ..] => Message::Protocol {
-            range: PROTOCOL_RANGE,
+        ["view", view, "protocol", holds, running @ ..] => Message::Protocol {
+            range: cmand_view::protocols::DLM_CONTROLD,
             running: running.last().map(|word| word.parse().expect("a version")),
             holds: *holds == "holds",
             unfenced: Default::default(),
-            view: None,
+            view: number(view),
         },
         ["holds", holds] => Message::Holds {
             holds: *holds == "yes",
@@ -386,7 +377,7 @@ fn a_lost_leave_asks_for_recovery_unless_it_is_known_to_be_clean() {
         "quorum yes",
         "fence 1 -",
         "group dlm:controld 1 view 1 members 1 joined 1 gone -",
-        "message dlm:controld 1 protocol clean",
+        "message dlm:controld 1 view 1 protocol clean",
         "lost",
         "listing web=new:FLAGS",
         "message dlm:controld 1 holds yes",

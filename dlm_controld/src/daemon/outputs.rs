@@ -68,7 +68,9 @@ impl Daemon {
                     crate::events::record(&effect);
                     self.execute_effect(&mut locks.cmand, effect).await?;
                 }
-                Output::Running(count) => self.fenced.fence_when_gone(count).await,
+                Output::Running(has_lockspaces) => {
+                    self.fenced.fence_when_gone(has_lockspaces).await
+                }
                 Output::WatchRemnant => {
                     locks
                         .cmand

@@ -78,10 +78,6 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
 pub(super) fn notice_to_log(notice: Notice) -> Result<(), DaemonError> {
     match notice {
         Notice::Agreed { version } => tracing::info!(version, "protocol agreed"),
-        Notice::DirectoryUnsaid => tracing::warn!(
-            "the weight and nodir settings have no effect: another node's dlm_controld does not \
-             support them; upgrade it, then restart dlm_controld on all nodes at once"
-        ),
         Notice::Refused { version } => {
             let version = version.map_or("none in common".to_owned(), |v| v.to_string());
             return Err(DaemonError::Protocol(version));

@@ -799,7 +799,7 @@ async fn a_daemon_that_failed_is_fenced_by_request() {
     );
     assert_eq!(
         (status.view, status.quorate, status.protocol),
-        (1, true, Some(wire::PROTOCOL_RANGE.max))
+        (1, true, Some(cmand_client::protocols::DLM_CONTROLD.max))
     );
     assert_eq!(
         report::fence_state(&fenced_client::State::default()),

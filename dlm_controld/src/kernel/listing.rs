@@ -176,15 +176,13 @@ impl<F: Files> Shared<F> {
 
     /// The work of the thread, until everything is to go.
     fn keep(&self) {
-        let (mut was_listed, mut lists_nodes) = (true, true);
+        let mut was_listed = true;
         loop {
             let nodes = self.wanted().nodes.clone();
             // Any user can hold these up, hence without the mutex.
             let made = self.make_cluster();
-            if lists_nodes && let Err(error) = self.list_nodes(&nodes) {
+            if let Err(error) = self.list_nodes(&nodes) {
                 tracing::debug!(%error, "cannot list the nodes in configfs");
-                // A module before release 0.3.0 refuses them, and logs each attempt.
-                lists_nodes = error.kind() != ErrorKind::ResourceBusy;
             }
             let mut wanted = self.wanted();
             wanted.is_late = wanted.nodes != nodes;

@@ -96,7 +96,7 @@ fn start(core: &mut Node, id: &str, line: &str, targets: Targets, fx: &mut Vec<O
     tracing::warn!(command = line, %error, "cannot run a command on other nodes");
     refused(match error {
         RunError::Command(_) => Errno::EINVAL,
-        RunError::Protocol => Errno::EOPNOTSUPP,
+        RunError::NotJoined => Errno::EOPNOTSUPP,
         RunError::Absent(_) => Errno::EHOSTDOWN,
     })
 }

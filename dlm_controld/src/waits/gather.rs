@@ -65,7 +65,7 @@ pub(super) async fn gather(
                 .entry(node)
                 .or_insert(match status.daemons.contains(&node) {
                     _ if !is_quorate => "cannot be asked without quorum",
-                    true => "its dlm_controld does not report waits; it may be an older release",
+                    true => "its dlm_controld does not report waits",
                     false => "the node or its dlm_controld is down",
                 });
         }

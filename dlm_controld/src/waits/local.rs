@@ -19,7 +19,6 @@ use dlm_waits::report::NodeReport;
 use dlm_waits::report::Space;
 use dlm_waits::report::WAIT_LIMIT;
 use dlm_waits::scan;
-use nix::errno::Errno;
 use nix::time::ClockId;
 use tokio::sync::Mutex;
 use tokio::sync::watch;
@@ -89,7 +88,7 @@ impl Local {
         found: &mut Vec<Resource>,
     ) -> Result<(), String> {
         if self.is_in_tree {
-            return self.scan(lockspace, ClockId::CLOCK_MONOTONIC, deadline, found);
+            return self.scan(lockspace, deadline, found);
         }
         match Client::open().and_then(|mut client| client.contended(lockspace)) {
             Ok(contended) => {
@@ -101,26 +100,26 @@ impl Local {
                     false => Ok(()),
                 }
             }
-            // The module of release 0.1.0.
-            Err(error) if error.errno() == Some(Errno::EOPNOTSUPP) => {
-                self.scan(lockspace, ClockId::CLOCK_BOOTTIME, deadline, found)
-            }
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// Reads all locks from debugfs. `clock` is the one that the module uses for timestamps.
+    /// Reads all locks of the in-tree module from debugfs.
     fn scan(
         &self,
         lockspace: &str,
-        clock: ClockId,
         deadline: Instant,
         found: &mut Vec<Resource>,
     ) -> Result<(), String> {
         let path = format!("/sys/kernel/debug/dlm/{lockspace}_all");
         let mut lines = Lines::open(path.clone().into(), deadline);
-        scan::contended(&mut lines, self.node, clock_ns(clock), found)
-            .map_err(|error| format!("cannot read all of {path}: {error:#}"))?;
+        scan::contended(
+            &mut lines,
+            self.node,
+            clock_ns(ClockId::CLOCK_MONOTONIC),
+            found,
+        )
+        .map_err(|error| format!("cannot read all of {path}: {error:#}"))?;
         lines.problem().map_or(Ok(()), Err)
     }
 

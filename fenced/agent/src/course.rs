@@ -166,7 +166,7 @@ impl Level {
     #[must_use]
     pub fn limit(&self) -> Duration {
         if let Some(terms) = self.watchdog {
-            // The default adds nothing, so that release 0.2.0 computes the same turns in a tie.
+            // The default adds nothing. Both nodes of a tie compute their turns from this limit.
             let default = Duration::from_secs(DISK_TIMEOUT_S.into());
             let extra = self.disk_timeout.unwrap_or(default).saturating_sub(default);
             return Duration::from_millis(terms.wait_ms() + PENDING_TIMEOUT_MS) + 2 * extra;
@@ -410,7 +410,7 @@ mod tests {
         };
         let result = level.run("n2", leave, run).await;
         assert!(begun.elapsed() <= level.limit());
-        // These are the limits of release 0.4.0, from which the turns of a tie follow.
+        // The turns of a tie follow from these limits, so all members must have the same.
         assert_eq!(level.limit().as_secs(), [5, 20][devices - 1]);
         (result, announced.into_inner())
     }

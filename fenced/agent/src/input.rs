@@ -51,7 +51,7 @@ impl Input<'_> {
                 add("timeout", &wait_s.to_string());
                 add("nodename", &dump_senders(node));
             }
-            // Earlier releases use the same key.
+            // LUNs store this key, so it must not change.
             stock::SCSI => add(
                 "key",
                 &format!("{:x}", Key::of_fence_scsi(NodeId(node.id)).0),

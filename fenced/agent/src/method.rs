@@ -74,8 +74,7 @@ pub enum Role {
     /// Reads the status until it is "off".
     Confirm,
     /// The same for a method's only device, in what is left of the timeout of `off`. The two then
-    /// take no longer than the `reboot` of earlier releases, so all compute the same turns in a
-    /// tie.
+    /// take no longer than a `reboot`. The turns of a tie follow from that limit.
     ConfirmInTime,
     /// Switches on something other than power. It runs only after the node was seen to be off.
     Restore,

@@ -2,7 +2,7 @@
 //! The calls that fenced executes itself, by reservation commands, and their options.
 //!
 //! These include the calls of `fence_scsi` and `fence_mpath`, whose programs take a missing key for
-//! success. Their keys and their reservation type stay, so that earlier releases can share a LUN.
+//! success. Their keys and their reservation type stay, because the LUNs store them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

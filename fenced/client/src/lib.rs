@@ -103,10 +103,6 @@ pub enum Request {
     FenceWhenGone {
         /// Why this node must be fenced then, one line; none: it need not be any longer.
         reason: Option<String>,
-        /// How many lockspaces the client has: of two nodes that do not hear each other the one
-        /// with more is spared. If both run 0.4.0 or later, cmand counts the lockspaces instead.
-        #[serde(default)]
-        lockspaces: u32,
     },
     /// Another fenced is being started in this one's place. Refused unless this one was told to end
     /// and stayed for a client that it watches.

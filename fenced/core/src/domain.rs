@@ -14,7 +14,6 @@ mod replica;
 mod resets;
 mod revived;
 mod sightings;
-mod spared;
 mod status;
 mod tie;
 mod unheard;
@@ -42,7 +41,6 @@ use self::refuted::Refuted;
 use self::replica::Applied;
 use self::resets::Resets;
 use self::sightings::Sightings;
-use self::spared::Lockspaces;
 use self::tie::Race;
 use self::versions::Protocols;
 use crate::BootId;
@@ -64,7 +62,6 @@ pub struct Domain {
     operations: Operations,
     race: Race,
     resets: Resets,
-    lockspaces: Lockspaces,
     protocols: Protocols,
     sightings: Sightings,
     refuted: Refuted,
@@ -81,7 +78,6 @@ impl Domain {
             operations: Operations::default(),
             race: Race::default(),
             resets: Resets::default(),
-            lockspaces: Lockspaces::default(),
             protocols: Protocols::new(),
             sightings: Sightings::default(),
             refuted: Refuted::default(),
@@ -172,7 +168,6 @@ impl Domain {
         if group.joined.contains(&me) {
             self.operations.note_joined(group.number);
         }
-        self.lockspaces.handle_group(group, fx);
         self.protocols.handle_group(me, group, fx);
         if !group.joined.is_empty() {
             for (&node, victim) in self.group.replica().victims() {
@@ -203,7 +198,7 @@ impl Domain {
             Message::Open { number, .. } => {
                 fx.extend((is_own && self.is_sound()).then_some(Effect::Open { number }));
             }
-            Message::Uses { lockspaces } => self.lockspaces.note(from, lockspaces),
+            Message::Uses { .. } => {}
             Message::Knows { protocol } => self.protocols.note(from, protocol),
             Message::Accuse {
                 node,
@@ -228,10 +223,12 @@ impl Domain {
                 boot_id,
                 ..
             } if !suspended.is_empty() => {
-                // Release 0.4.0 names no boot, and means that of the victim.
-                if boot_id.is_some() || self.victim(node).is_some() {
-                    let boot = boot_id.or(self.boot_of(node));
-                    self.refuted.add(node, boot, suspended);
+                // A refutation without a boot must not outlast its victim, or it would apply to
+                // the next one.
+                let is_victim_without_boot =
+                    self.victim(node).is_some() && self.boot_of(node).is_none();
+                if boot_id.is_some() || is_victim_without_boot {
+                    self.refuted.add(node, boot_id, suspended);
                 }
             }
             Message::Done { .. }
@@ -395,8 +392,7 @@ impl Domain {
             at_ms: now.0.saturating_sub(tie.postponed_ms),
             yields: match tie.preferred {
                 Some(preferred) => preferred == tie.node,
-                None if tie.is_agreed.is_some() => self.group.config.yields_to.contains(&tie.node),
-                None => self.lockspaces.yields_to(&self.group.config, tie.node),
+                None => self.group.config.yields_to.contains(&tie.node),
             },
         });
         self.race.set(now, &self.group, &self.operations, start, fx);
@@ -419,12 +415,6 @@ impl Domain {
             self.race.resolve(&self.group, None, at, fx);
         }
         self.is_in_tie(node)
-    }
-
-    /// Sets the number of this node's lockspaces.
-    pub fn use_lockspaces(&mut self, count: u32, fx: &mut Vec<Effect>) {
-        let is_member = self.members().contains(&self.group.config.node);
-        self.lockspaces.set_own(count, is_member, fx);
     }
 
     /// Stops barring a node that an operator has unfenced. This does not wait for the delivery of

@@ -221,7 +221,7 @@ impl Parts {
                 if let Some(reason) = self.clients.reason_of(client) {
                     self.requests.accuse_self(cx, reason);
                 }
-                self.clients.remove(cx, client);
+                self.clients.remove(client);
             }
             Input::Probed(number, result) => self.requests.handle_probed(cx, number, result),
             Input::Restored(number, result) => self.requests.handle_restored(cx, number, result),
@@ -244,8 +244,8 @@ impl Parts {
                 cx.out.push(Output::Reply(caller, Reply::Done));
                 clients.subscribe(cx, caller.client);
             }
-            Request::FenceWhenGone { reason, lockspaces } => {
-                clients.set_critical(cx, caller.client, reason.map(|it| (it, lockspaces)));
+            Request::FenceWhenGone { reason } => {
+                clients.set_critical(caller.client, reason);
                 cx.out.push(Output::Reply(caller, Reply::Done));
             }
             Request::Fence {

@@ -27,7 +27,7 @@ pub const WHY_LIMIT: usize = 80;
 pub struct Entry {
     /// Id of the node that was fenced.
     pub node: NodeId,
-    /// Its name at that time. A later node can get the same id. Releases before 0.5.0 keep none.
+    /// Its name at that time. A later node can get the same id. An older file has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The same for the node that fenced it.

@@ -56,7 +56,7 @@ pub struct Contents {
     /// Founders that have not yet sent their saved state of earlier domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<NodeId>,
-    /// Cluster members that have not sent theirs. Releases before 0.3.0 ignore this.
+    /// Cluster members that have not sent theirs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unheard: Vec<NodeId>,
 }

@@ -18,6 +18,7 @@
 
 use std::collections::BTreeSet;
 
+use cmand_view::protocols;
 use group_transfer::Mark;
 use group_transfer::Part;
 use serde::Deserialize;
@@ -31,11 +32,11 @@ use crate::snapshot::Contents;
 use crate::victim::Record;
 use crate::victim::Victim;
 
-/// The protocol that every release knows. All present messages belong to it.
-pub const FIRST_PROTOCOL: u32 = 1;
+/// The protocol that every member knows. All present messages belong to it.
+pub const FIRST_PROTOCOL: u32 = protocols::FENCED.min as u32;
 
 /// The highest protocol that this build knows.
-pub const PROTOCOL: u32 = FIRST_PROTOCOL + cfg!(feature = "next-release") as u32;
+pub const PROTOCOL: u32 = protocols::FENCED.max as u32;
 
 /// A message between the daemons of a fence domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +119,7 @@ pub enum Message {
         /// number 0.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         suspended: BTreeSet<u32>,
-        /// The boot that has survived those methods. Release 0.4.0 does not send it.
+        /// The boot that has survived those methods; none if the node was never a member.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_id: Option<BootId>,
     },
@@ -138,7 +139,7 @@ pub enum Message {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         storage: Option<storage_core::report::Part>,
     },
-    /// How many lockspaces the sender's node uses, which decides who is spared in a tie.
+    /// Release 0.5.0 sends this, and a message that cannot be read ends the daemon. It is ignored.
     Uses {
         /// Number of lockspaces in use on the sender's node.
         lockspaces: u32,

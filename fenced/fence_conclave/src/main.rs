@@ -49,7 +49,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
         // Parsing has validated the options. A resource can be created while fenced is stopped.
         Action::ValidateAll => {}
         Action::Monitor => {
-            // A fenced of release 0.1.0 lists the nodes, but knows neither of the other requests.
+            // The list of nodes alone does not show that fenced can answer about one.
             is_fenced(options, nodes(options)?.first().context(UNEXPECTED)?)?;
         }
         Action::List => {

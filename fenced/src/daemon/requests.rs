@@ -110,12 +110,12 @@ impl Daemon {
                 tracing::debug!(%client, name, "subscribed");
                 Route::Core(node::Request::Subscribe)
             }
-            Request::FenceWhenGone { reason, lockspaces } => {
+            Request::FenceWhenGone { reason } => {
                 tracing::debug!(
-                    %client, ?reason, lockspaces,
+                    %client, ?reason,
                     "client asks for this node to be fenced if it disconnects"
                 );
-                Route::Core(node::Request::FenceWhenGone { reason, lockspaces })
+                Route::Core(node::Request::FenceWhenGone { reason })
             }
             Request::EnsureFenced {
                 node,

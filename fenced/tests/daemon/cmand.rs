@@ -26,11 +26,10 @@ use crate::lab::view;
 
 /// The daemons' messages about runs, storage and saved state: delivered, and of no interest to
 /// tests of other things.
-const HOUSEKEEPING: [&str; 5] = [
+const HOUSEKEEPING: [&str; 4] = [
     r#""message":{"begin""#,
     r#""message":{"end""#,
     r#""message":{"open""#,
-    r#""message":{"uses""#,
     r#""message":{"recall""#,
 ];
 

@@ -251,11 +251,8 @@ async fn one_that_was_told_to_end_and_stayed_gives_way_to_the_next() {
     let dir = place();
     let mut lab = Lab::begin(&dir).await;
     let reason = Some("lockspaces".to_owned());
-    lab.ask(&fenced_client::Request::FenceWhenGone {
-        reason,
-        lockspaces: 1,
-    })
-    .await;
+    lab.ask(&fenced_client::Request::FenceWhenGone { reason })
+        .await;
     let mut early = fenced(&dir, "n1");
     let status = tokio::time::timeout(LIMIT, early.wait()).await.unwrap();
     let running = i32::from(cluster_rt::exit::RUNNING);

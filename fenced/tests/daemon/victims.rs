@@ -54,7 +54,6 @@ async fn a_client_that_must_not_end_takes_its_node_with_it() {
     let mut lab = Lab::begin(&dir).await;
     let needed = |reason: Option<&str>| fenced_client::Request::FenceWhenGone {
         reason: reason.map(str::to_owned),
-        lockspaces: 1,
     };
     let mut first = subscribe(&dir).await;
     first.0.send(&needed(Some("first"))).await.unwrap();

@@ -41,13 +41,6 @@ use crate::mailboxes::Mailboxes;
 /// The feeding interval of a disarmed device that cannot be stopped.
 const IDLE_INTERVAL_MS: u64 = 250;
 
-/// Which terms the caller of an arming announces to the other nodes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Announces {
-    Requested,
-    Armed,
-}
-
 pub(crate) struct Daemon {
     server: Server<Request>,
     holder: Holder,
@@ -178,11 +171,7 @@ impl Daemon {
 
     async fn handle(&mut self, request: Request) -> Result<(), Refusal> {
         match request {
-            Request::Arm(arm) => self.rearm(&arm, None, Announces::Requested).await?,
-            Request::ArmDriver { arm, identity } => {
-                let identity = identity.as_deref();
-                self.rearm(&arm, identity, Announces::Armed).await?;
-            }
+            Request::ArmDriver { arm, identity } => self.rearm(&arm, identity.as_deref()).await?,
             Request::Renew {
                 incarnation,
                 granted_ms,
@@ -207,14 +196,9 @@ impl Daemon {
     }
 
     /// Replaces any standby. A failure leaves the watchdog disarmed.
-    async fn rearm(
-        &mut self,
-        arm: &Arm,
-        identity: Option<&str>,
-        announces: Announces,
-    ) -> Result<(), Refusal> {
+    async fn rearm(&mut self, arm: &Arm, identity: Option<&str>) -> Result<(), Refusal> {
         self.release().map_err(busy)?;
-        if let Err(error) = self.arm(arm, identity, announces).await {
+        if let Err(error) = self.arm(arm, identity).await {
             self.release().map_err(busy)?;
             return Err(Refusal::new(RefusalKind::Invalid, format!("{error:#}")));
         }
@@ -224,12 +208,7 @@ impl Daemon {
         Ok(())
     }
 
-    async fn arm(
-        &mut self,
-        arm: &Arm,
-        identity: Option<&str>,
-        announces: Announces,
-    ) -> anyhow::Result<()> {
+    async fn arm(&mut self, arm: &Arm, identity: Option<&str>) -> anyhow::Result<()> {
         ensure!(
             arm.allow_guest || !cluster_rt::guest::is_this_machine(),
             "this is a virtual machine, whose watchdog stands still while the host pauses it; \
@@ -242,16 +221,7 @@ impl Daemon {
         fs::write(marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
         let started = self.start_device(&candidate, arm.terms.timeout_ms);
         let driver = started.with_context(|| candidate.name())?;
-        let terms = match announces {
-            Announces::Armed => arm.terms.with_timeout(driver.expiry_ms),
-            Announces::Requested => arm.terms,
-        };
-        ensure!(
-            driver.timeout_ms <= terms.timeout_ms,
-            "{} needs a timeout of {} s; configure that, or upgrade cmand",
-            candidate.name(),
-            driver.timeout_ms / 1000
-        );
+        let terms = arm.terms.with_timeout(driver.expiry_ms);
         self.holder.arm(arm.incarnation, terms, arm.disks.len())?;
         tracing::info!(%driver, "the fencing wait is {terms}");
         Ok(())

@@ -90,7 +90,11 @@ impl Node {
     }
 
     fn arm(&self) -> Result<Status, CallError> {
-        self.call(&Request::Arm(self.arm.clone()))
+        let arm = self.arm.clone();
+        self.call(&Request::ArmDriver {
+            arm,
+            identity: None,
+        })
     }
 
     fn renew(&self) {
@@ -238,7 +242,13 @@ fn a_refusal_leaves_the_device_stopped() {
     let refused = |change: fn(&mut Arm), message: &str| {
         let mut arm = node.arm.clone();
         change(&mut arm);
-        let error = node.call(&Request::Arm(arm)).unwrap_err().to_string();
+        let error = node
+            .call(&Request::ArmDriver {
+                arm,
+                identity: None,
+            })
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(message), "{error}");
         assert_eq!(node.status().phase, Phase::Disarmed);
         assert!(!node.device().ends_with('.'));
@@ -254,14 +264,11 @@ fn a_refusal_leaves_the_device_stopped() {
 }
 
 #[test]
-fn the_terms_cover_the_driver_if_the_caller_announces_them() {
+fn the_terms_cover_the_driver() {
     let node = Node::start(0);
     fs::write(node.arm.device.with_extension("identity"), "iTCO_wdt").unwrap();
-    let (arm, identity) = (node.arm.clone(), None);
-    let status = node.call(&Request::ArmDriver { arm, identity }).unwrap();
+    let status = node.arm().unwrap();
     let driver = status.driver.unwrap();
     assert_eq!((&*driver.identity, driver.timeout_ms), ("iTCO_wdt", 2000));
     assert_eq!(status.terms, Some(Terms::DEFAULT.with_timeout(4600)));
-    // The cmand of 0.2.0 announces what it has asked for.
-    assert_eq!(node.arm().unwrap().terms, Some(Terms::DEFAULT));
 }

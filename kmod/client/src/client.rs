@@ -148,7 +148,7 @@ impl Client {
     /// Sets the DSCP of the module's packets. This needs CAP_NET_ADMIN, but no role.
     ///
     /// # Errors
-    /// [`Error::Refused`], also by the module of release 0.4.0 or earlier.
+    /// [`Error::Refused`].
     pub fn dscp_set(&mut self, dscp: u8) -> Result<(), Error> {
         let all = Attributes::new().u32(Attr::Dscp, dscp.into());
         self.act("dscp-set", Command::DscpSet, all)
@@ -177,21 +177,13 @@ impl Client {
     }
 
     /// Like [`Self::lockspace_start`]. If this node is joining, the join fails when the members do
-    /// not answer for `timeout_ms`. A module before release 0.3.0 waits without a timeout.
+    /// not answer for `timeout_ms`.
     ///
     /// # Errors
     /// As for [`Self::lockspace_start`].
     pub fn lockspace_start_within(&mut self, start: &Start, timeout_ms: u32) -> Result<(), Error> {
-        match self.start_with(
-            start,
-            Attributes::new().u32(Attr::JoinTimeoutMs, timeout_ms),
-        ) {
-            // Netlink rejects an attribute that the module does not know.
-            Err(error) if error.errno() == Some(nix::errno::Errno::EINVAL) => {
-                self.lockspace_start(start)
-            }
-            result => result,
-        }
+        let options = Attributes::new().u32(Attr::JoinTimeoutMs, timeout_ms);
+        self.start_with(start, options)
     }
 
     fn start_with(&mut self, start: &Start, options: Attributes) -> Result<(), Error> {
@@ -241,7 +233,7 @@ impl Client {
     }
 
     /// One lockspace of this node and, if it has asked to leave, whether the other members must
-    /// recover for it. Modules before 0.3.0 never report that.
+    /// recover for it.
     ///
     /// # Errors
     /// [`Error::Refused`]: `ENOENT` when there is none of this name.

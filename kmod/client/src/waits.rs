@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Queries for contended resources, single locks and counters.
-//!
-//! The module of release 0.1.0 refuses all of them with `EOPNOTSUPP`.
 
 use dlm_uapi::netlink::Attr;
 use dlm_uapi::netlink::Command;
@@ -123,16 +121,18 @@ impl Client {
         self.get(&operation, Command::CountersGet, request, parse_counters)
     }
 
-    /// Reads the read-ahead counters of a lockspace, or `None` if the module is older than 0.3.0.
-    /// This needs no privileges.
+    /// Reads the read-ahead counters of a lockspace. This needs no privileges.
     ///
     /// # Errors
     /// As for [`Client::counters`].
-    pub fn read_ahead(&mut self, lockspace: &str) -> Result<Option<ReadAhead>, Error> {
+    pub fn read_ahead(&mut self, lockspace: &str) -> Result<ReadAhead, Error> {
         let operation = format!("counters-get of {lockspace}");
-        self.get(&operation, Command::CountersGet, named(lockspace)?, |all| {
-            Ok(parse_read_ahead(all))
-        })
+        self.get(
+            &operation,
+            Command::CountersGet,
+            named(lockspace)?,
+            parse_read_ahead,
+        )
     }
 }
 
@@ -148,10 +148,12 @@ fn parse_page(all: &Attributes) -> Result<Contended, DecodeError> {
     })
 }
 
-fn parse_read_ahead(all: &Attributes) -> Option<ReadAhead> {
-    let mut values = all.all(Attr::Guesses);
-    let mut next = || Some(u64::from_ne_bytes(values.next()?.try_into().ok()?));
-    Some(ReadAhead {
+fn parse_read_ahead(all: &Attributes) -> Result<ReadAhead, DecodeError> {
+    let mut values = all
+        .all(Attr::Guesses)
+        .filter_map(|bytes| bytes.try_into().ok());
+    let mut next = || required(values.next(), Attr::Guesses.name()).map(u64::from_ne_bytes);
+    Ok(ReadAhead {
         guesses: next()?,
         hits: next()?,
         conflicts: next()?,

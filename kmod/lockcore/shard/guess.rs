@@ -9,8 +9,8 @@
 //! master is known.
 //!
 //! In protocol 3.2, a directory node that is also the master takes a lookup as a request. In-tree
-//! nodes and releases before 0.3.0 therefore grant the NL lock, which blocks nobody and is unlocked
-//! at once. Later releases recognize a guess, and only name the master.
+//! nodes therefore grant the NL lock, which blocks nobody and is unlocked at once. This module
+//! recognizes a guess, and only names the master.
 
 use super::{Effects, Gate, Refused, Shard};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
@@ -60,9 +60,6 @@ impl<O> Shard<O> {
 
     /// Looks up the master of a name, unless a request would need no lookup. A refusal changes
     /// nothing.
-    ///
-    /// The module guesses only second locks. Tests guess any name, as peers of releases 0.3.0 and
-    /// 0.4.0 do.
     pub fn guess<F: Effects<Owner = O>>(
         &mut self,
         name: HashedName<'_>,

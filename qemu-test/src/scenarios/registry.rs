@@ -18,7 +18,7 @@ pub enum Tier {
     Default,
     /// `cargo xtask test --full`.
     Full,
-    /// `cargo xtask test --platforms`: other kernels, architectures and older releases.
+    /// `cargo xtask test --platforms`: other kernels and architectures, and releases.
     Platforms,
     /// `cargo xtask test --long`: scenarios that take minutes, or repeat another with a variation.
     Long,
@@ -256,13 +256,7 @@ registry! {
     ];
     Full 150 file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
     Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
-    Platforms 100 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
-        &["cmand/witness", "fenced/watchdog"];
-    Platforms 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
-        &["cmand/witness", "fenced/watchdog"];
-    Platforms 100 file_system::UPGRADE_0_4_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
-        &["cmand/witness", "fenced/watchdog"];
-    Full 100 file_system::UPGRADE_0_5_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+    Full 100 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
     Full 75 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full 100 systemd::EXPELLED guards UNITS;

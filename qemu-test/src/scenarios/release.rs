@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Runs an earlier release or today's software on a node. `tools/xtask/src/released.rs` builds the
-//! releases from git history.
+//! Runs the last release or today's software on a node. `tools/xtask/src/released.rs` builds the
+//! release from git history.
 
 use anyhow::Result;
 use anyhow::ensure;
@@ -14,12 +14,15 @@ use crate::stack::BIN;
 use crate::stack::Stack;
 use crate::stack::json;
 
-/// Where nodes have the module of the earlier release.
+/// Where nodes have the module of the last release.
 const MODULE: &str = "/opt/dlm-released.ko";
 
 /// The software on a node, by the version that its daemons report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Version(pub(super) &'static str);
+
+/// The last release.
+pub(super) const RELEASED: Version = Version("0.5.0");
 
 /// The software of this source tree.
 pub(super) const CURRENT: Version = Version(env!("CARGO_PKG_VERSION"));

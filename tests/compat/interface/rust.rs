@@ -97,7 +97,7 @@ pub(super) fn items(source: &str) -> Vec<Fact> {
 }
 
 /// Removes the fields from the declaration of a tuple struct that has no public ones.
-pub(super) fn without_private_fields(fact: &str) -> &str {
+fn without_private_fields(fact: &str) -> &str {
     let split = fact.split_once('(');
     let split =
         split.filter(|(head, fields)| head.contains("pub struct ") && !fields.contains("pub "));

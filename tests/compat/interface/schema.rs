@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Extracts fields and types from the JSON schemas, and numbers from the netlink specification.
+//! Extracts fields and types from the JSON schemas.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -114,32 +114,4 @@ fn walk(root: &Value, schema: &Value, at: &str, facts: &mut Vec<String>) {
         }
     }
     facts.push(format!("{at} is {}", Vec::from_iter(types).join(" or ")));
-}
-
-/// The names and numbers of the family, its enums, attributes, operations and multicast groups.
-pub(super) fn netlink(yaml: &str) -> Vec<String> {
-    let spec: Value = serde_yaml_ng::from_str(yaml).unwrap();
-    let mut facts = vec![format!("family {}", spec["name"])];
-    let mut number = |set: &str, entries: &Value, mut next: u64| {
-        for entry in list(entries) {
-            let name = entry.get("name").unwrap_or(entry).as_str().unwrap();
-            let value = entry["value"].as_u64().unwrap_or(next);
-            let kind = entry["type"].as_str().map(|kind| format!(", {kind}"));
-            facts.push(format!(
-                "{set} {name} = {value}{}",
-                kind.unwrap_or_default()
-            ));
-            next = value + 1;
-        }
-    };
-    for set in list(&spec["definitions"]) {
-        let first = set["value-start"].as_u64().unwrap_or(0);
-        number(&format!("enum {}", set["name"]), &set["entries"], first);
-    }
-    for set in list(&spec["attribute-sets"]) {
-        number(&format!("set {}", set["name"]), &set["attributes"], 1);
-    }
-    number("operation", &spec["operations"]["list"], 1);
-    number("group", &spec["mcast-groups"]["list"], 0);
-    facts
 }

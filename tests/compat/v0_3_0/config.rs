@@ -20,7 +20,6 @@ fn the_keys_of_the_watchdog_are_read_whole() {
     assert_eq!(watchdog.identity.as_deref(), Some("iTCO_wdt"));
 }
 
-/// Otherwise an upgraded node would vote against a reload on a node of 0.3.0.
 #[test]
 fn the_stamp_of_a_reload_matches_the_same_corosync_conf() {
     let config = parse(COROSYNC, "cluster.toml");

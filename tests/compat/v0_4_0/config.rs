@@ -20,7 +20,6 @@ fn the_keys_of_posix_locks_and_storage_are_read_whole() {
     assert!(storage.self_reboot);
 }
 
-/// Otherwise an upgraded node would vote against a reload on a node of 0.4.0.
 #[test]
 fn the_stamp_of_a_reload_binds_the_layout_and_nothing_else() {
     let config = parse(COROSYNC, "cluster.toml");

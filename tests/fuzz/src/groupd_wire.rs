@@ -86,7 +86,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             withdrawals: 0,
         };
         let hello = Hello {
-            protocol: 1,
+            protocol: 3,
             ring: 1,
             previous: None,
             processes: vec![(1, b"g".to_vec())],

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Runs fenced's watchdog and poison-pill methods, and checks each success against the victim.
 
-use cmand_core::{BootId, NodeId, RememberedConfig};
+use cmand_core::{BootId, NodeId};
 use fenced_core::{Effect, Success};
 use watchdog_core::Lease;
 use watchdog_core::fencing::{Attempt, Failure, PENDING_TIMEOUT_MS, Step};
@@ -169,11 +169,6 @@ impl Agents {
                     None if cluster.env.healed && cluster.watchdogs.nodes[node].terms.is_none() => {
                         return self.run_agent(cluster, node, victim, run);
                     }
-                    // The slots of release 0.2.0 do not show that the claimed boot has ended, and a
-                    // node without history cannot end a tie by joining.
-                    None if cluster.env.healed && has_lost_state(cluster, victim, &claim) => {
-                        return self.run_agent(cluster, node, victim, run);
-                    }
                     None if !is_unchecked => {
                         return cluster.fenceds.agent_says(
                             &mut cluster.env,
@@ -307,11 +302,4 @@ fn falsify(cluster: &Cluster, node: u32, mut lease: Lease) -> Lease {
         }
     }
     lease
-}
-
-/// Whether the victim has booted without its state file since it made this claim.
-fn has_lost_state(cluster: &Cluster, victim: u32, claim: &Claim) -> bool {
-    let machine = &cluster.env.machines[victim];
-    boot_id(victim, machine.boot) != claim.boot
-        && !matches!(machine.disk.memory.1, RememberedConfig::Digest(_))
 }

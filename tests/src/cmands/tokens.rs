@@ -9,7 +9,6 @@ use cmand_core::Effect;
 use cmand_core::tokens::Denial;
 
 use super::Cmands;
-use crate::Feature;
 use crate::coverage::input;
 use crate::env::Env;
 use crate::summary::Count;
@@ -56,7 +55,6 @@ impl Cmands {
             let token = match answer {
                 Ok(token) => token,
                 Err(Denial::Inquorate) => continue,
-                Err(Denial::OlderMember) if env.plan.has(Feature::MixedReleases) => continue,
                 Err(denial) => return broken(format!("node {node} denies a token: {denial}")),
             };
             if token <= highest || !self.tokens.insert(token) {

@@ -91,7 +91,7 @@ impl Kernels {
         for place in nonce.chunks_mut(8) {
             place.copy_from_slice(&env.random.below(u64::MAX).to_le_bytes());
         }
-        // One end in four is of an earlier version.
+        // One end in four has `extensions=0`.
         let extensions = match nonce[0] % 4 {
             0 => Extensions::NONE,
             _ => COMPRESSION,

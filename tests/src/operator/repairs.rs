@@ -102,23 +102,9 @@ pub(crate) fn reset_by_hand(cluster: &mut Cluster, node: u32) {
         && (cluster.cmands.quorate_nodes().is_empty() || !cluster.env.machines[node].was_quorate)
     {
         press_reset(cluster, node, "it runs no cmand, and no node will fence it");
-    } else if has_older_peers_only(cluster, node) {
-        press_reset(
-            cluster,
-            node,
-            "it is expelled, and no peer knows its request for a reset",
-        );
     } else {
         cluster.env.need_reset(node);
     }
-}
-
-fn has_older_peers_only(cluster: &Cluster, node: u32) -> bool {
-    let cmands = &cluster.cmands.nodes;
-    let peers = Vec::from_iter(cmands.values().flatten().filter(|it| !it.expelled));
-    cmands[node].as_ref().is_some_and(|it| it.expelled)
-        && !peers.is_empty()
-        && peers.iter().all(|it| it.is_older && !it.is_quorate())
 }
 
 fn press_reset(cluster: &mut Cluster, node: u32, why: &str) {

@@ -37,8 +37,8 @@ struct World {
     now: u64,
     nodes: Vec<Node>,
     order: Vec<(NodeId, Vec<u8>)>,
-    /// The daemons know none of the module's flags.
-    is_legacy: bool,
+    /// The daemons see none of the module's flags, so they delegate nothing.
+    ignores_flags: bool,
     reads: usize,
 }
 
@@ -65,20 +65,19 @@ fn node_of(request: &Record) -> usize {
 }
 
 impl World {
-    fn new(seed: u64, is_legacy: bool, adjust: impl Fn(&mut Config)) -> Self {
+    fn new(seed: u64, ignores_flags: bool, adjust: impl Fn(&mut Config)) -> Self {
         let mut world = Self {
             random: Random::new(seed),
             now: 0,
             nodes: vec![],
             order: vec![],
-            is_legacy,
+            ignores_flags,
             reads: 0,
         };
         for id in 0..3 {
             let mut config = Config::new(NodeId(id + 1));
             adjust(&mut config);
-            let mut desk = Desk::new(true, config, Matching::Fields);
-            desk.follow(Some(if is_legacy { 4 } else { 5 }));
+            let desk = Desk::new(true, config, Matching::Fields);
             world.nodes.push(Node {
                 module: Module::default(),
                 desk,
@@ -105,8 +104,8 @@ impl World {
         world
     }
 
-    fn eager(seed: u64, is_legacy: bool) -> Self {
-        Self::new(seed, is_legacy, |it| {
+    fn eager(seed: u64, ignores_flags: bool) -> Self {
+        Self::new(seed, ignores_flags, |it| {
             it.ownership = seed.is_multiple_of(3);
             it.busy_streak = 1 + (seed % 4) as u32;
             (it.drop_time_ms, it.drop_age_ms) = (1500, 500);
@@ -146,7 +145,7 @@ impl World {
                     let Some(mut record) = self.nodes[at].module.read() else {
                         break;
                     };
-                    record.flags *= u8::from(!self.is_legacy);
+                    record.flags *= u8::from(!self.ignores_flags);
                     self.reads += 1;
                     let record = desk::Record::decode(&record.encode()).unwrap();
                     self.serve(at, |desk, now, fx| desk.handle_request(now, record, fx));
@@ -498,22 +497,6 @@ fn a_full_lockspace_refuses_new_ranges_until_one_is_unlocked() {
     assert_eq!([run(10, LOCK, 0, 0, 2), run(20, UNLOCK, 0, 5, 5)], [0, 0]);
     assert_eq!([(); 2].map(|()| run(10, UNLOCK, 0, 1, 1)), [ENOLCK, 0]);
     world.check_rest();
-}
-
-#[test]
-fn a_claim_does_not_count_if_an_earlier_daemon_has_joined_before_its_delivery() {
-    let mut world = World::new(1, false, |it| it.busy_streak = 1);
-    world.begin(request(10, LOCK, 1, 0, 0), Kind::Program);
-    for kind in [0, 1, 3, 4] {
-        world.step(0, kind);
-    }
-    assert_eq!(world.nodes[0].outgoing.len(), 1);
-    world
-        .nodes
-        .iter_mut()
-        .for_each(|it| it.desk.follow(Some(4)));
-    world.settle();
-    assert_eq!((world.results(0), world.spin(10, 50)), (vec![0], 100));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! The poison-pill disks. Each node's paths to them fail independently.
 //!
 //! In a plan with `pill_copies`, nodes are also moved to copies of a disk, and pills are written
-//! late. In the other plans, the nodes use their slots as release 0.2.0 does.
+//! late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,7 +122,7 @@ impl PillDisks {
         reader: &mut Reader,
         peers: &[(u32, Peer)],
     ) -> Result<Vec<(usize, Command)>, Violation> {
-        let (has_marks, is_named) = (self.has_copies, self.has_copies && !self.is_unaddressed);
+        let is_named = !self.is_unaddressed;
         let mut reads = Vec::new();
         for disk in self.reachable(node) {
             let trace = |(id, _): &(u32, _)| self.slot(node, disk, *id).trace.clone();
@@ -134,7 +134,7 @@ impl PillDisks {
             if let Some(pill) = slot.pill {
                 let named = is_named.then_some(pill.boot);
                 if Command::Reset.meaning(named, in_slot, boot).is_pill() {
-                    if has_marks && pill.boot != boot {
+                    if pill.boot != boot {
                         return broken(format!("node {node} obeys the pill of an earlier boot"));
                     }
                     reads.push((disk, Command::Reset));
@@ -142,8 +142,8 @@ impl PillDisks {
                 }
             }
             slot.pill = slot.pill.filter(|_| in_slot == Some(boot));
-            reader.marks.0[disk] += u64::from(has_marks);
-            let found = slot.trace.as_ref().filter(|_| has_marks);
+            reader.marks.0[disk] += 1;
+            let found = slot.trace.as_ref();
             slot.trace = Some(Trace::after(found, boot, reader.marks.0[disk]));
             reads.extend(
                 reader.sharing[disk]

@@ -20,9 +20,8 @@ pub const HOOKS: &str = "cman-hooks";
 /// The reply to [`crate::request::Request::Inspect`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
-    /// The agent's [`crate::request::VERSION`].
-    #[serde(default)]
-    pub version: u32,
+    /// The highest version of the requests that the agent serves. This field never changes.
+    pub version: u16,
     /// The kernel's host name.
     pub host_name: String,
     /// The kernel's boot id.
@@ -42,8 +41,8 @@ pub struct Facts {
     pub proof: Option<Content>,
     /// The state of cmand, if it runs.
     pub cmand: Option<Running>,
-    /// The names of the daemons that answer. Before version 2, only their units are known.
-    pub answering: Option<Vec<String>>,
+    /// The names of the daemons that answer.
+    pub answering: Vec<String>,
     /// The names of the kernel's lockspaces.
     pub lockspaces: Vec<String>,
     /// The number of queues and checkpoints, if groupd has the state of the group services.
@@ -51,9 +50,8 @@ pub struct Facts {
     /// The installed units.
     pub units: Vec<Unit>,
     /// Whether `corosync.service` is set up to run groupd.
-    #[serde(default)]
     pub is_migrated: bool,
-    /// Why cmand could not write its state file. Needs version 2.
+    /// Why cmand could not write its state file.
     pub state_error: Option<String>,
 }
 
@@ -89,7 +87,6 @@ pub struct Unit {
     /// Whether it runs, starts or stops. A daemon that fails at each start keeps its unit active.
     pub is_active: bool,
     /// Whether it cannot start again, because it is masked or its file is gone.
-    #[serde(default)]
     pub is_masked: bool,
     /// The last words in its log, if its daemon has failed.
     pub failure: Option<String>,
@@ -100,8 +97,7 @@ pub struct Unit {
 pub struct Running {
     /// Whether the node is quorate.
     pub is_quorate: bool,
-    /// Why it is not. Needs version 2.
-    #[serde(default)]
+    /// Why it is not.
     pub reason: String,
     /// The members of its last view.
     pub members: Vec<NodeId>,
@@ -110,13 +106,12 @@ pub struct Running {
     /// The text of the active configuration.
     pub text: String,
     /// The fingerprint of the key in use.
-    pub key: Option<String>,
+    pub key: String,
     /// The open maintenance window.
     pub window: Option<Maintenance>,
-    /// The reachable nodes, including this one. Version 0 does not report them.
-    pub peers: Option<BTreeMap<NodeId, Peer>>,
-    /// The names of the daemons that have exited without a clean stop. Needs version 2.
-    #[serde(default)]
+    /// The reachable nodes, including this one.
+    pub peers: BTreeMap<NodeId, Peer>,
+    /// The names of the daemons that have exited without a clean stop.
     pub failed_daemons: Vec<String>,
 }
 
@@ -131,14 +126,11 @@ pub struct Peer {
 
 impl Running {
     pub(crate) fn reaches(&self, id: NodeId) -> bool {
-        match &self.peers {
-            Some(peers) => peers.contains_key(&id),
-            None => self.members.contains(&id),
-        }
+        self.peers.contains_key(&id)
     }
 
     pub(crate) fn peer(&self, id: NodeId) -> Option<&Peer> {
-        self.peers.as_ref()?.get(&id)
+        self.peers.get(&id)
     }
 
     pub(crate) fn incarnation(&self, id: NodeId) -> Option<u64> {
@@ -166,7 +158,7 @@ impl Facts {
 
     /// The fingerprint of the key in use, or else of the stored one.
     pub(crate) fn fingerprint(&self) -> Option<String> {
-        let in_use = self.cmand.as_ref().and_then(|cmand| cmand.key.clone());
+        let in_use = self.cmand.as_ref().map(|cmand| cmand.key.clone());
         in_use.or_else(|| self.key.as_ref().map(Content::fingerprint))
     }
 
@@ -214,11 +206,10 @@ impl Facts {
 
     /// Whether a daemon answers.
     pub(crate) fn runs(&self, daemon: Daemon) -> bool {
-        match &self.answering {
-            _ if daemon == Daemon::Cmand => self.cmand.is_some(),
-            Some(names) => names.iter().any(|name| name == daemon.name()),
-            None => self.is_active(daemon.name()),
+        if daemon == Daemon::Cmand {
+            return self.cmand.is_some();
         }
+        self.answering.iter().any(|name| name == daemon.name())
     }
 
     /// Whether a daemon runs, or systemd is trying to run it.

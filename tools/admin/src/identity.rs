@@ -147,10 +147,7 @@ pub(crate) fn rejection_by_view(
     None
 }
 
-/// Whether two views have a node as a member in the same incarnation. Version 0 reports none.
+/// Whether two views have a node as a member in the same incarnation.
 fn agree_on(id: NodeId, one: &Running, other: &Running) -> bool {
-    if one.peers.is_none() || other.peers.is_none() {
-        return one.members.contains(&id) && other.members.contains(&id);
-    }
     one.incarnation(id).is_some() && one.incarnation(id) == other.incarnation(id)
 }

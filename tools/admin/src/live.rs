@@ -123,11 +123,8 @@ impl Cluster<'_> {
 
     /// Any change of members ends a maintenance window.
     fn check_window(&self, changing: &[&Machine]) -> Result<()> {
-        // Version 0 reports only a covered node that is unreachable.
-        let covered = self.views().flat_map(|(_, view)| {
-            let listed = view.window.iter().flat_map(|window| &window.nodes);
-            listed.chain(&view.awaited)
-        });
+        let windows = self.views().flat_map(|(_, view)| &view.window);
+        let covered = windows.flat_map(|window| &window.nodes);
         let is_changing = |name: &str| changing.iter().any(|machine| machine.name() == name);
         let Some(name) = covered.clone().find(|name| !is_changing(name)) else {
             if covered.count() > 0 {

@@ -63,16 +63,6 @@ impl Machine {
         self.facts().ok()?.cmand.as_ref()
     }
 
-    /// Fails unless its agent serves the requests of this version.
-    pub(crate) fn require_version(&self, version: u32) -> Result<()> {
-        ensure!(
-            self.facts()?.version >= version,
-            Failure::new(format!("{} has an earlier release", self.name()))
-                .next("finish the upgrade first")
-        );
-        Ok(())
-    }
-
     /// Fails if the node could not leave cleanly.
     pub(crate) fn require_idle(&self) -> Result<()> {
         let name = self.name();

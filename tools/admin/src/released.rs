@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The requests and replies that released versions exchanged over ssh are read without loss.
+//! The requests and replies that the last release exchanged over ssh are read without loss.
 
 #[allow(dead_code, reason = "tests/compat uses the rest")]
 #[path = "../../../tests/compat/json.rs"]
@@ -19,17 +19,8 @@ use crate::report::NetworkFaults;
 use crate::report::NodeProblem;
 use crate::report::Report;
 
-/// For each release, the number of its kinds of request, and alternating requests and replies.
-const RECORDINGS: [(usize, &str); 2] = [
-    (
-        13,
-        include_str!("../../../tests/compat/fixtures/0.3.0/ssh.txt"),
-    ),
-    (
-        12,
-        include_str!("../../../tests/compat/fixtures/0.4.0/ssh.txt"),
-    ),
-];
+/// Alternating requests and replies.
+const RECORDING: &str = include_str!("../../../tests/compat/fixtures/0.5.0/ssh.txt");
 
 fn read_reply<R: Serialize + DeserializeOwned>(line: &str) {
     let reply = json::parse(line.strip_prefix(REPLY).unwrap());
@@ -37,35 +28,33 @@ fn read_reply<R: Serialize + DeserializeOwned>(line: &str) {
 }
 
 #[test]
-fn the_requests_and_replies_of_every_release_are_read_whole() {
-    for (count, recording) in RECORDINGS {
-        let mut kinds = HashSet::new();
-        for [request, reply] in Vec::from_iter(recording.lines()).as_chunks().0 {
-            let request: Request = json::read_whole(&json::parse(request));
-            kinds.insert(discriminant(&request));
-            match request {
-                Request::Inspect => read_reply::<Facts>(reply),
-                Request::Fetch(_) => read_reply::<Vec<File>>(reply),
-                Request::PillDisk { .. } => read_reply::<String>(reply),
-                Request::Check { .. } => read_reply::<Report>(reply),
-                Request::CheckStart { .. } | Request::TrySecrets { .. } => {
-                    read_reply::<Vec<NodeProblem>>(reply);
-                }
-                Request::Lock => read_reply::<bool>(reply),
-                Request::Fence { .. } => read_reply::<String>(reply),
-                Request::Probe { .. } | Request::TestDlmPort { .. } => {
-                    read_reply::<NetworkFaults>(reply)
-                }
-                Request::Install { .. }
-                | Request::Listen { .. }
-                | Request::Forget
-                | Request::Units { .. }
-                | Request::Wait { .. }
-                | Request::Push { .. }
-                | Request::StartWithout { .. }
-                | Request::DropVotes => read_reply::<()>(reply),
+fn the_requests_and_replies_of_the_last_release_are_read_whole() {
+    let mut kinds = HashSet::new();
+    for [request, reply] in Vec::from_iter(RECORDING.lines()).as_chunks().0 {
+        let request: Request = json::read_whole(&json::parse(request));
+        kinds.insert(discriminant(&request));
+        match request {
+            Request::Inspect => read_reply::<Facts>(reply),
+            Request::Fetch(_) => read_reply::<Vec<File>>(reply),
+            Request::PillDisk { .. } => read_reply::<String>(reply),
+            Request::Check { .. } => read_reply::<Report>(reply),
+            Request::CheckStart { .. } | Request::TrySecrets { .. } => {
+                read_reply::<Vec<NodeProblem>>(reply);
             }
+            Request::Lock => read_reply::<bool>(reply),
+            Request::Fence { .. } => read_reply::<String>(reply),
+            Request::Probe { .. } | Request::TestDlmPort { .. } => {
+                read_reply::<NetworkFaults>(reply)
+            }
+            Request::Install { .. }
+            | Request::Listen { .. }
+            | Request::Forget
+            | Request::Units { .. }
+            | Request::Wait { .. }
+            | Request::Push { .. }
+            | Request::StartWithout { .. }
+            | Request::DropVotes => read_reply::<()>(reply),
         }
-        assert_eq!(kinds.len(), count);
     }
+    assert_eq!(kinds.len(), 12);
 }

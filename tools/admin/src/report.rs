@@ -89,7 +89,8 @@ pub struct NetworkFaults {
 pub struct Report {
     /// The findings.
     pub problems: Vec<NodeProblem>,
-    /// The nodes for which this one has a method whose devices all answer. Version 0 has only this.
+    /// Always empty. Release 0.5.0 requires the field, but reads it only from older agents.
+    #[serde(default)]
     pub can_fence: Vec<NodeId>,
     /// The methods against each node, in their order. This node's own are untested.
     #[serde(default)]
@@ -105,7 +106,7 @@ pub struct Report {
     pub witness_avoids: Vec<u8>,
     /// The links that do not work to some reachable node.
     pub broken_links: Vec<u8>,
-    /// The pairs of links that use the same network interface of this node. Needs version 2.
+    /// The pairs of links that use the same network interface of this node.
     #[serde(default)]
     pub coupled_links: Vec<[u8; 2]>,
     /// Whether any hook is installed.

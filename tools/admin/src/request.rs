@@ -12,17 +12,10 @@ use cmand_view::Fingerprint;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// The version of the requests that this release serves. Release 0.3.0 has version 0, and release
-/// 0.4.0 has version 1.
-///
-/// A caller learns it from [`Request::Inspect`], which never changes.
-pub const VERSION: u32 = 2;
-
 /// Begins the line of the reply. A login script may print other lines.
 pub const REPLY: &str = "conclave-agent-reply ";
 
-/// Begins a line before a reply that is an error, with the same error as a `Failure`. Callers
-/// before version 2 ignore it.
+/// Begins a line before a reply that is an error, with the same error as a `Failure`.
 pub const FAILURE: &str = "conclave-agent-failure ";
 
 /// The seconds that a join may take: a few detection times, beside the start of the daemons.

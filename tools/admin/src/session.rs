@@ -10,6 +10,8 @@ use anyhow::ensure;
 use cluster_cli::Advise;
 use cluster_cli::Failure;
 use cmand_client::NodeId;
+use cmand_client::protocols::AGENT;
+use cmand_client::protocols::TOO_OLD;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use witness_core::Enrolment;
@@ -98,6 +100,14 @@ pub(crate) fn decode<R: DeserializeOwned>(reply: Result<Value>) -> Result<R> {
         .advise("install the same release on all nodes")
 }
 
+/// Refuses an agent below the minimum version, whose other fields need not be readable.
+fn decode_facts(reply: Result<Value>) -> Result<Facts> {
+    let reply = reply?;
+    let version = reply["version"].as_u64().unwrap_or(0);
+    ensure!(version >= AGENT.min.into(), "this machine {TOO_OLD}");
+    decode(Ok(reply))
+}
+
 impl Session<'_> {
     pub(crate) fn call<R: DeserializeOwned>(self, host: &Host, request: &Request) -> Result<R> {
         decode(self.machines.call(host, request)).on_node(&host.name)
@@ -110,7 +120,7 @@ impl Session<'_> {
             .call_each(&Vec::from_iter(hosts), &Request::Inspect);
         let replies = hosts.iter().zip(replies);
         replies
-            .map(|(host, reply)| decode(reply).on_node(&host.name))
+            .map(|(host, reply)| decode_facts(reply).on_node(&host.name))
             .collect()
     }
 
@@ -161,12 +171,17 @@ impl Session<'_> {
         locks.filter_map(Result::transpose).collect()
     }
 
-    /// `None` if the machine is unreachable, or has release 0.3.0.
+    /// `None` if the machine cannot even be inspected. Commands leave such a machine alone.
     fn lock_one(self, host: &Host) -> Result<Option<Held>> {
         let name = &host.name;
         let deadline = self.machines.time_s() + LOCK_LIMIT_S;
         let mut has_told = false;
-        while let Ok((is_taken, held)) = self.machines.hold(host, &Request::Lock) {
+        loop {
+            let (is_taken, held) = match self.machines.hold(host, &Request::Lock) {
+                Ok(reply) => reply,
+                Err(_) if !self.can_inspect(host) => return Ok(None),
+                Err(error) => return Err(error).on_node(name),
+            };
             if is_taken == true {
                 return Ok(Some(held));
             }
@@ -182,6 +197,9 @@ impl Session<'_> {
             }
             self.machines.pause();
         }
-        Ok(None)
+    }
+
+    fn can_inspect(self, host: &Host) -> bool {
+        decode_facts(self.machines.call(host, &Request::Inspect)).is_ok()
     }
 }

@@ -3,6 +3,7 @@
 //! nothing but `-o metadata` of the agents. `config diff` and `config push` use the same findings.
 
 pub(crate) mod guest;
+pub(crate) mod timing;
 
 use std::io::Write;
 use std::path::Path;
@@ -198,6 +199,9 @@ pub(crate) fn check(
     if let Some(warning) = guest::warning(&config) {
         let mistake = Mistake::of_file(Check::HEARTBEAT_MARGIN, warning);
         findings.warnings.push(mistake);
+    }
+    if let Some(finding) = timing::warning(&config) {
+        findings.warnings.push(Mistake { line: 0, finding });
     }
     if let Some(watchdog) = &config.watchdog {
         findings.judge_driver(watchdog);

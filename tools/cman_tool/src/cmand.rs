@@ -13,6 +13,7 @@ use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
+use cmand_client::health::Health;
 
 use crate::options::Options;
 
@@ -53,6 +54,13 @@ pub(crate) fn nodes(options: &Options) -> anyhow::Result<Vec<Node>> {
         return wrong_answer();
     };
     Ok(nodes)
+}
+
+pub(crate) fn health(options: &Options) -> anyhow::Result<Health> {
+    let Reply::Health(health) = ask(options, &Request::Health)? else {
+        return wrong_answer();
+    };
+    Ok(*health)
 }
 
 /// Replaces the general advice to start cmand with the command that works on this machine.

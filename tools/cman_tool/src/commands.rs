@@ -20,7 +20,6 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
 use cmand_client::WitnessState;
-use cmand_client::health::Health;
 use cmand_client::health::Topic;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -283,11 +282,7 @@ pub(crate) fn what_if(options: &Options) -> Result<u8> {
     let is_ready = witness
         .as_ref()
         .is_some_and(|witness| witness.state == WitnessState::Ready);
-    // Release 0.1.0 has neither this request nor a witness.
-    let health = match ask(options, &Request::Health) {
-        Ok(Reply::Health(health)) => *health,
-        Ok(_) | Err(_) => Health::default(),
-    };
+    let health = cmand::health(options)?;
     let can_ask = |id| {
         if id == node {
             is_ready
@@ -341,11 +336,12 @@ pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
         // If a link has failed only between two other nodes, this node cannot tell which.
         let own_links = links::of(&cmand::nodes(options)?);
         let own_links_work = own_links.iter().all(links::NodeLinks::are_good);
+        let mut warnings = cmand::health(options)?.peers.into_iter();
         let change = LinkChange {
             old: &push::parse(&view.text)?,
             new: &push::parse(&text)?,
             views: &[(status.node, &view)],
-            distrusts_unknown: own_links_work && peer_reports_link(options),
+            distrusts_unknown: own_links_work && warnings.any(|it| it.topic == Topic::Link),
         };
         force.check(options, |session| change.check(session))?;
     }
@@ -357,14 +353,6 @@ pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
         let state = "is active on this node; all members voted for it";
         writeln!(out, "configuration version {config_version} {state}")
     })
-}
-
-fn peer_reports_link(options: &Options) -> bool {
-    let Ok(Reply::Health(health)) = ask(options, &Request::Health) else {
-        return false;
-    };
-    let mut warnings = health.peers.iter();
-    warnings.any(|warning| warning.topic == Topic::Link)
 }
 
 pub(crate) fn import(options: &Options, arguments: &Import) -> Result<u8> {

@@ -88,12 +88,8 @@ pub(crate) fn count_stores(options: &Options) -> Option<usize> {
 
     let is_store =
         |summary: &&group::Summary| ["queue", "checkpoint"].contains(&summary.kind.name());
-    match group::list_in(options.socket.parent()?, Some(LIMIT)) {
-        Ok(summaries) => Some(summaries.iter().filter(is_store).count()),
-        // groupd 0.2.0 has a copy, but cannot list it.
-        Err(conclave::Error::Group(group::GroupError::Protocol)) => Some(0),
-        Err(_) => None,
-    }
+    let summaries = group::list_in(options.socket.parent()?, Some(LIMIT)).ok()?;
+    Some(summaries.iter().filter(is_store).count())
 }
 
 fn print(listing: &Listing, out: &mut impl Write) -> Result<()> {

@@ -257,7 +257,6 @@ enum QuorumCommand {
     /// Form the cluster without missing nodes, despite wait_for_all or as the last quorate half
     Unblock,
     /// Show whether quorum survives the failure of each member
-    #[command(long_flag_alias = "what-if")]
     WhatIf,
 }
 

@@ -47,11 +47,11 @@ fn healthy() -> Snapshot {
         cmand: Ok(Cmand {
             status,
             nodes: Vec::from_iter((1..=3).map(|id| node(id, 148))),
-            health: Some(Health {
+            health: Health {
                 fencing_enabled: true,
                 losses_survived: 1,
                 ..Health::default()
-            }),
+            },
             timeline: None,
             round_trips: Vec::new(),
         }),
@@ -73,14 +73,14 @@ fn without_n3() -> Snapshot {
     cmand.nodes[2] = node(3, 0);
     cmand.status.members = 2;
     cmand.status.total_votes = 2;
-    let health = cmand.health.as_mut().unwrap();
+    let health = &mut cmand.health;
     health.losses_survived = 0;
     health.indispensable = vec!["n1".into(), "n2".into()];
     snapshot
 }
 
 fn report(snapshot: &mut Snapshot, id: u32, topic: Topic, message: &str) {
-    let health = snapshot.cmand.as_mut().unwrap().health.as_mut().unwrap();
+    let health = &mut snapshot.cmand.as_mut().unwrap().health;
     health.peers.push(PeerWarning {
         node: NodeId(id),
         topic,

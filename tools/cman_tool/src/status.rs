@@ -99,11 +99,10 @@ fn margin(Cmand { status, health, .. }: &Cmand) -> String {
     if !status.quorate {
         return format!("this node of {cluster} is inquorate");
     }
-    let margin = match health.as_ref().map(|health| health.losses_survived) {
-        None => return format!("{cluster} is quorate"),
-        Some(0) => "with no node to spare".to_owned(),
-        Some(1) => "with 1 node to spare".to_owned(),
-        Some(count) => format!("with {count} nodes to spare"),
+    let margin = match health.losses_survived {
+        0 => "with no node to spare".to_owned(),
+        1 => "with 1 node to spare".to_owned(),
+        count => format!("with {count} nodes to spare"),
     };
     format!("{cluster} is quorate, {margin}")
 }

@@ -26,7 +26,7 @@ pub(crate) const FIFO: &str = "cmand.quorate";
 pub(crate) enum Ending {
     Exit,
     Loss(SystemTime),
-    /// cmand 0.2.0 does not record it.
+    /// cmand has not recorded it, or the record cannot be read.
     Unknown,
 }
 

@@ -480,7 +480,7 @@ fn status_of_module(
     Ok(render::wire(out, wire)?)
 }
 
-/// How the loaded module was built. The in-tree module and older releases do not say.
+/// How the loaded module was built. The in-tree module does not say.
 fn module_build() -> Option<String> {
     let text = std::fs::read_to_string("/sys/module/dlm/parameters/build").ok()?;
     Some(text.trim().to_owned())
@@ -493,7 +493,7 @@ fn read_ahead() -> BTreeMap<String, dlm_client::ReadAhead> {
     };
     let lockspaces = client.lockspaces().unwrap_or_default().into_iter();
     let counts =
-        lockspaces.filter_map(|it| Some((it.name.clone(), client.read_ahead(&it.name).ok()??)));
+        lockspaces.filter_map(|it| Some((it.name.clone(), client.read_ahead(&it.name).ok()?)));
     counts.filter(|(_, counts)| counts.guesses > 0).collect()
 }
 

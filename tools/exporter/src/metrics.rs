@@ -79,10 +79,8 @@ fn membership(out: &mut Samples, cmand: &Cmand) {
     if let Some(witness) = &it.witness {
         out.set(WITNESS_READY, &[], witness.state == WitnessState::Ready);
     }
-    if let Some(health) = &cmand.health {
-        out.set(LOSSES_SURVIVED, &[], health.losses_survived as u64);
-        out.set_ms(DETECTION_SECONDS, &[], health.detection_ms);
-    }
+    out.set(LOSSES_SURVIVED, &[], cmand.health.losses_survived as u64);
+    out.set_ms(DETECTION_SECONDS, &[], cmand.health.detection_ms);
     for node in &cmand.nodes {
         out.set(MEMBER, &[&node.name], node.member && node.heard);
     }

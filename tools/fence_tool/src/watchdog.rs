@@ -85,10 +85,6 @@ impl Holder {
             status.phase == Phase::Disarmed,
             "the watchdog is in use; stop cmand on this node first"
         );
-        ensure!(
-            status.version.is_some(),
-            "fenced-watchdog is of an earlier release; restart it first"
-        );
         ensure!(test.yes || confirm()?, "not confirmed; nothing was done");
         nix::unistd::sync();
         let incarnation = Incarnation(std::process::id().into());

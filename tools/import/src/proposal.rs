@@ -72,7 +72,8 @@ impl Proposal {
     ) -> Result<Self, Malformed> {
         let mut root = corosync::parse(bytes)?;
         check_complete(&root, bytes)?;
-        // Release 0.3.0 preferred IPv4, and an upgraded node must stay on its peers' network.
+        // A stored configuration can have IPv4 addresses for names that have both kinds, and the
+        // node must stay on its peers' network.
         let uses_ipv4 = |node: &Node| node.addresses().all(|it| it.1.is_ipv4());
         if active.is_some_and(|it| it.nodes.iter().all(uses_ipv4))
             && setting(&root, "totem", "ip_version").is_none()

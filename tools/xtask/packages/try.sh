@@ -70,17 +70,17 @@ rmdir --ignore-fail-on-non-empty /usr/lib/modules
 files >/tmp/after
 diff /tmp/before /tmp/after
 
-echo "An upgrade from the undivided package of release 0.1.0, here a stand-in with today's files."
-dpkg-deb -R /mnt/out/conclave-base_*.deb /tmp/old
-dpkg-deb -x /mnt/out/conclave_*.deb /tmp/old
-sed -Ei '/^(Breaks|Replaces):/d; s/^(Package:).*/\1 conclave/; s/^(Version:).*/\1 0.1.0/' \
-	/tmp/old/DEBIAN/control
-(cd /tmp/old && find etc -type f -printf '/%p\n' >DEBIAN/conffiles)
-dpkg-deb -Znone --build /tmp/old /tmp/old.deb
-dpkg -i /tmp/old.deb
+echo "An upgrade from the last release, here a stand-in with its version and today's files."
+for package in conclave-base conclave; do
+	dpkg-deb -R /mnt/out/"$package"_*.deb "/tmp/old-$package"
+	version=$(dpkg-deb -f /mnt/out/"$package"_*.deb Version)
+	sed -i "s/$version/0.5.0/" "/tmp/old-$package/DEBIAN/control"
+	dpkg-deb -Znone --build "/tmp/old-$package" "/tmp/old-$package.deb"
+done
+dpkg -i /tmp/old-*.deb
 cman_tool keygen
 systemctl --root=/ enable cmand fenced dlm_controld
-apt-get install -y --no-install-recommends /mnt/out/conclave_*.deb /mnt/out/conclave-base_*.deb
+apt-get install -y /mnt/out/conclave_*.deb /mnt/out/conclave-base_*.deb
 for daemon in cmand fenced dlm_controld; do
 	$daemon --version
 	test "$(systemctl --root=/ is-enabled $daemon)" = enabled

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Builds the library as its users do: as a Python wheel, and for a crate that names a git URL.
 
-mod releases;
+mod released;
 
 use std::fs;
 use std::path::Path;
@@ -78,11 +78,11 @@ impl StandIn<'_> {
         Ok(command)
     }
 
-    /// Runs the named tests of a Python file, or all if `names` is empty.
-    fn run_tests(&self, file: &Path, names: &[String]) -> Result<()> {
+    /// Runs the tests of a Python file.
+    fn run_tests(&self, file: &Path) -> Result<()> {
         let mut command = self.command()?;
         command.arg(self.python.dir.join("bin/python"));
-        run::visible("the Python tests", command.arg(file).args(names))
+        run::visible("the Python tests", command.arg(file))
     }
 
     /// Runs the examples of a version of the manual's page on Python.
@@ -117,8 +117,6 @@ pub(crate) fn build(layout: &Layout) -> Result<PathBuf> {
     let out = python.dir.join("out");
     let _ = fs::remove_dir_all(&out);
     log.run("pip", python.module("pip wheel . pip -w").arg(&out))?;
-    // 0.2.0's wheel had this name, and the same files.
-    log.run("pip", &mut python.module("pip uninstall --yes conclave"))?;
     let install = "pip install --force-reinstall --no-index conclave-cluster --find-links";
     log.run("pip", python.module(install).arg(&out))?;
     let mut stubtest = python.module("mypy.stubtest conclave");
@@ -139,7 +137,8 @@ pub(crate) fn build_release_wheel(layout: &Layout, out: &Path) -> Result<()> {
     log.run("building the wheel", pip.arg(out))
 }
 
-/// Runs today's and the releases' tests and examples on the stand-in. It needs [`build`].
+/// Runs today's tests and examples, and the last release's examples, on the stand-in. It needs
+/// [`build`].
 pub(crate) fn test(layout: &Layout, programs: &Path) -> Result<()> {
     let log = Log::create(&layout.own_logs(), "python")?;
     let python = Python::prepare(layout, &log)?;
@@ -148,9 +147,9 @@ pub(crate) fn test(layout: &Layout, programs: &Path) -> Result<()> {
         python: &python,
         programs,
     };
-    stand_in.run_tests(&layout.workspace().join(PYTHON_TESTS), &[])?;
+    stand_in.run_tests(&layout.workspace().join(PYTHON_TESTS))?;
     stand_in.run_examples(&layout.workspace().join(PYTHON_PAGE))?;
-    releases::test(layout, &stand_in, &rust_programs(layout))
+    released::test(layout, &stand_in, &rust_programs(layout))
 }
 
 fn first_rust_example(page: &str) -> Result<String> {
@@ -166,19 +165,15 @@ fn rust_programs(layout: &Layout) -> PathBuf {
     layout.target().join("first-lock/debug")
 }
 
-/// Builds the first program of today's manual, and of each release's, against the last commit.
+/// Builds the first program of today's manual, and of the last release's, against the last commit.
 fn build_rust_examples(layout: &Layout, log: &Log) -> Result<()> {
     let page = fs::read_to_string(layout.workspace().join(RUST_PAGE))?;
-    let released = releases::rust_examples(layout)?;
+    let released_example = released::rust_example(layout)?;
     let dir = std::env::temp_dir().join(format!("first-lock-{}", std::process::id()));
     fs::create_dir_all(dir.join("src/bin"))?;
     fs::write(dir.join("src/main.rs"), first_rust_example(&page)?)?;
-    for example in released {
-        fs::write(
-            dir.join(format!("src/bin/{}.rs", example.name)),
-            example.source,
-        )?;
-    }
+    let program = format!("src/bin/{}.rs", released::RUST_PROGRAM);
+    fs::write(dir.join(program), released_example)?;
     let url = format!("file://{}", layout.workspace().display());
     let target = layout.target().join("first-lock");
     let steps: [&[&str]; 3] = [

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What only a few scenarios need, beside the modules and the payload.
 
-use anyhow::Context;
 use anyhow::Result;
+use anyhow::bail;
 
 use crate::arm64::Cross;
 use crate::consumers;
@@ -13,7 +13,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::payload;
-use crate::released::RELEASES;
+use crate::released;
 use crate::series;
 use crate::setup;
 
@@ -27,11 +27,10 @@ pub(crate) fn of(scenario: &str) -> Vec<String> {
         "gfs2-mixed-kernels" => &["linux-6.1", "linux-6.12"],
         "kvm-hosts" => &["libvirt"],
         "linux-6.1" => &["deb", scenario],
+        _ if released::SCENARIOS.contains(&scenario) => &[released::NAME],
         _ => &[],
     };
-    let releases = RELEASES.iter().filter(|it| it.scenario == scenario);
-    let names = names.iter().map(|name| (*name).to_owned());
-    names.chain(releases.map(|it| it.name())).collect()
+    names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// The extras of several scenarios, each once and after those that it needs.
@@ -54,7 +53,7 @@ pub(crate) fn build(layout: &Layout, name: &str) -> Result<()> {
     };
     let options = setup::Options {
         image: true,
-        uml: name.starts_with("release-"),
+        uml: name == released::NAME,
         ..setup::Options::default()
     };
     let prepared = &setup::run(layout, options)?;
@@ -71,10 +70,7 @@ pub(crate) fn build(layout: &Layout, name: &str) -> Result<()> {
             payload::build(layout, prepared, &payload::compile(layout)?)
         }
         "next-protocol" => payload::add_featured(layout, prepared),
-        _ => {
-            let release = RELEASES.iter().find(|it| it.name() == name);
-            let release = release.with_context(|| format!("no extra {name:?}"))?;
-            payload::add(layout, prepared, &release.build(layout, prepared)?, name)
-        }
+        released::NAME => payload::add(layout, prepared, &released::build(layout, prepared)?, name),
+        _ => bail!("no extra {name:?}"),
     }
 }

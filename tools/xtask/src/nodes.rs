@@ -17,7 +17,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::payload;
-use crate::released::RELEASES;
+use crate::released;
 use crate::run;
 use crate::setup;
 use crate::uml::Flavour;
@@ -148,8 +148,8 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
             scenarios = runner.scenarios(&["--tier", "full"])?;
         }
         let uml = needs_uml(&list, &args);
-        // The modules of earlier releases are built for User Mode Linux.
-        scenarios.retain(|name| uml || RELEASES.iter().all(|release| release.scenario != name));
+        // The module of the last release is built for User Mode Linux.
+        scenarios.retain(|name| uml || !released::SCENARIOS.contains(&name.as_str()));
         let needs = Needs {
             uml,
             kasan: needs_kasan(&args),

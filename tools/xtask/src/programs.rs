@@ -2,7 +2,7 @@
 //! The programs that test nodes run.
 
 /// Our programs. Each of [`PRODUCT`] has a package of its name, and the rest are in the package
-/// `guest-programs`. An earlier release has a prefix of this list.
+/// `guest-programs`.
 pub(crate) const PROGRAMS: [&str; 18] = [
     "cmand",
     "fenced",

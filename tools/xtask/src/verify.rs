@@ -5,7 +5,6 @@
 //! failed job does not stop the run, and a job that could not run has failed.
 
 mod job;
-mod parts;
 mod plan;
 mod queue;
 mod record;
@@ -41,7 +40,7 @@ pub(crate) struct Args {
     /// Most scenarios on the packaged programs, slow tests, long simulations, fuzzing, packages.
     #[arg(long, group = "tier")]
     full: bool,
-    /// Other kernels, arm64, DKMS, RPM, and upgrades from older releases.
+    /// Other kernels, arm64, DKMS, RPM, and the upgrade of three nodes.
     #[arg(long, group = "tier")]
     platforms: bool,
     /// Hours: all scenarios on every kind of node, all benches, and many more seeds.
@@ -50,10 +49,6 @@ pub(crate) struct Args {
     /// Run only this job, even if it has passed; a final * matches any ending; may be repeated.
     #[arg(long, value_name = "NAME")]
     job: Vec<String>,
-    /// Run only the jobs of this subject, such as fencing or storage; may be repeated.
-    #[arg(long, value_name = "NAME", requires = "full")]
-    #[arg(conflicts_with_all = ["job", "quick", "changed", "platforms", "long"])]
-    part: Vec<String>,
     /// Run no test, and list the jobs with their results for this source tree.
     #[arg(long)]
     list: bool,
@@ -86,8 +81,6 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
         "the tiers test both builds of the module; omit --rust-for-linux"
     );
     let tier = args.tier();
-    let mut patterns = parts::patterns(&args.part)?;
-    patterns.extend(args.job.iter().map(String::as_str));
     let base = args.changed.as_deref();
     if tier > Tier::Quick && !args.in_place {
         return snapshot::run_again(layout, base);
@@ -106,68 +99,26 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     }
     // Another checkout that shares the setup can replace it.
     run.watch(layout.image().join("init"));
-    let plan = |tier| Plan::jobs(layout, tier, changes.as_ref());
-    if patterns.is_empty() {
-        let jobs = plan(tier)?;
-        if args.list {
-            jobs.iter().for_each(|job| run.show(job));
-        } else if tier >= Tier::Full || changes.is_some() {
-            run.missing(&jobs)?;
-        } else {
-            run.jobs(&jobs, |_| true)?;
+    let jobs = Plan::jobs(layout, tier, changes.as_ref())?;
+    for pattern in &args.job {
+        ensure!(
+            jobs.iter().any(|job| job.matches(pattern)),
+            "this tier has no job {pattern:?}; see --list"
+        );
+    }
+    let is_wanted =
+        |job: &Job| args.job.is_empty() || args.job.iter().any(|pattern| job.matches(pattern));
+    if args.list {
+        for job in jobs.iter().filter(|job| is_wanted(job)) {
+            run.show(job);
         }
+        return Ok(());
+    }
+    let skips_passed = args.job.is_empty() && (tier >= Tier::Full || changes.is_some());
+    if skips_passed {
+        run.missing(&jobs)?;
     } else {
-        let tiers: &[Tier] = match args.part.is_empty() {
-            true => &[tier],
-            false => &[Tier::Full, Tier::Platforms, Tier::Long],
-        };
-        for (jobs, patterns) in select(patterns, tiers, plan)? {
-            let is_wanted = |job: &Job| patterns.iter().any(|it| job.matches(it));
-            if args.list {
-                jobs.iter()
-                    .filter(|it| is_wanted(it))
-                    .for_each(|it| run.show(it));
-            } else {
-                run.jobs(&jobs, is_wanted)?;
-            }
-        }
+        run.jobs(&jobs, is_wanted)?;
     }
-    if args.list { Ok(()) } else { run.close() }
-}
-
-/// Assigns each pattern to the first tier in which it matches a job.
-fn select<'a>(
-    mut patterns: Vec<&'a str>,
-    tiers: &[Tier],
-    plan: impl Fn(Tier) -> Result<Vec<Job>>,
-) -> Result<Vec<(Vec<Job>, Vec<&'a str>)>> {
-    let mut selection = Vec::new();
-    for tier in tiers {
-        let jobs = plan(*tier)?;
-        let matching = patterns.extract_if(.., |it| jobs.iter().any(|job| job.matches(it)));
-        let matching = matching.collect();
-        selection.push((jobs, matching));
-        if patterns.is_empty() {
-            return Ok(selection);
-        }
-    }
-    anyhow::bail!("this tier has no job {:?}; see --list", patterns[0])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pattern_selects_from_the_first_tier_that_has_a_match() {
-        let plan = |tier| {
-            let count = if tier == Tier::Full { 1 } else { 3 };
-            let names = &["gfs2@uml", "gfs2@qemu", "rpm"][..count];
-            Ok(names.iter().map(|name| Job::new(*name, "")).collect())
-        };
-        let found = select(vec!["rpm", "gfs2*"], &[Tier::Full, Tier::Long], plan).unwrap();
-        assert_eq!([&found[0].1, &found[1].1], [&["gfs2*"], &["rpm"]]);
-        let error = select(vec!["gfs2*", "rpm"], &[Tier::Full], plan).unwrap_err();
-        assert!(error.to_string().contains("\"rpm\""));
-    }
+    run.close()
 }

@@ -113,6 +113,12 @@ impl<'a> Peers<'a> {
         at.is_some_and(|at| self.env().is_recent(at))
     }
 
+    /// Whether the peer is refused because its protocol is below the minimum.
+    pub(crate) fn is_outdated(self, node: NodeId) -> bool {
+        let at = self.record(node).and_then(|record| record.outdated_at);
+        at.is_some_and(|at| self.env().is_recent(at))
+    }
+
     pub(crate) fn has_exited(self, node: NodeId) -> bool {
         self.record(node).is_some_and(Record::has_exited)
     }

@@ -41,6 +41,8 @@ pub(crate) struct Record {
     longest_silent_ms: u64,
     /// The time of its last proof, if that said that it is expelled.
     pub(super) expelled_at: Option<Instant>,
+    /// The time of its last heartbeat with a protocol below the minimum.
+    pub(super) outdated_at: Option<Instant>,
     /// Its death notice has arrived.
     has_exited: bool,
     /// It uses a different configuration, so its proofs do not count.
@@ -104,6 +106,10 @@ impl Record {
         self.has_exited = true;
     }
 
+    pub(crate) fn note_outdated(&mut self, now: Instant) {
+        self.outdated_at = Some(now);
+    }
+
     pub(crate) fn set_mismatched(&mut self, is_mismatched: bool) {
         self.is_mismatched = is_mismatched;
     }
@@ -158,7 +164,6 @@ impl Record {
             is_proven: self.proof.at.is_some(),
             met_at: self.met_at,
             heard_on: self.newest().and_then(|(_, beat)| beat.links),
-            protocol: self.newest().map_or(1, |(_, beat)| beat.protocol),
         }
     }
 

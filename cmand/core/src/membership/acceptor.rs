@@ -12,13 +12,9 @@ use crate::detector::Peers;
 use crate::order::Order;
 use crate::wire::Ballot;
 use crate::wire::Entry;
-use crate::wire::HEALTH_PROTOCOL;
 use crate::wire::Message;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
-
-/// The first protocol whose promises can carry an open vote.
-const OPEN_VOTE_PROTOCOL: u16 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Acceptor {
@@ -105,8 +101,7 @@ impl Acceptor {
             self.is_blocked = true;
         }
         state.storage.reserve(cx.peers.now, next, members, cx.out);
-        let waits = waits_for_disk(state, cx.peers, members.iter().copied());
-        self.withheld = (waits && !state.storage.holds(next)).then_some((from, next));
+        self.withheld = (!state.storage.holds(next)).then_some((from, next));
         self.promise(state, cx, from);
     }
 
@@ -120,11 +115,7 @@ impl Acceptor {
         );
         self.progress_at = cx.peers.now;
         // A member reports what it has accepted instead.
-        let protocol = cx.peers.contact(to).protocol.min(state.own_protocol);
-        let open = state
-            .storage
-            .open_vote()
-            .filter(|_| state.view.is_none() && protocol >= OPEN_VOTE_PROTOCOL);
+        let open = state.storage.open_vote().filter(|_| state.view.is_none());
         let promise = Message::Promise {
             ballot: self.promised,
             base: state.view_id(),
@@ -183,11 +174,7 @@ impl Acceptor {
         if value.quorate && (value.takes.is_some() || !state.has_marked(config, value.nodes())) {
             state.storage.set_half(now, None, cx.out);
         }
-        if state.storage.is_clearing() || waits_for_disk(state, cx.peers, value.incarnations()) {
-            self.owed = Some((from, ballot, value.id.number));
-        } else {
-            cx.send(from, Message::Accepted { ballot });
-        }
+        self.owed = Some((from, ballot, value.id.number));
         if self.highest.is_none_or(|it| it.number <= value.id.number) {
             self.highest = Some(value.id);
         }
@@ -207,10 +194,4 @@ impl Acceptor {
             cx.send(to, Message::Accepted { ballot });
         }
     }
-}
-
-/// A proposer of an earlier release would evict a node whose disk is slow. Safety needs the wait,
-/// so only a node that is known to be older waives it.
-fn waits_for_disk(state: &State, peers: Peers, members: impl Iterator<Item = Member>) -> bool {
-    state.protocol_of(peers, members, HEALTH_PROTOCOL) >= HEALTH_PROTOCOL
 }

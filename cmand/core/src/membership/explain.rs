@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Diagnoses for the operator: why this node is inquorate, and why a node is not admitted.
 
+use cmand_view::protocols::TOO_OLD;
+
 use super::context::Constraints;
 use super::in_doubt;
 use super::lost_state;
@@ -188,6 +190,7 @@ fn absence(state: &State, peers: Peers, node: NodeId) -> String {
     let age_ms = peers.heartbeat_age_ms(node).unwrap_or(u64::MAX);
     let cause = match (peers.beat(node), peers.silent_ms(node)) {
         _ if peers.is_expelled(node) => "is expelled",
+        _ if peers.is_outdated(node) => TOO_OLD,
         _ if is_mismatched => "has a different configuration",
         (Some(beat), _) if beat.view.is_none() => "is joining",
         _ if has_left => "has left",

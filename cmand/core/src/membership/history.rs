@@ -22,7 +22,7 @@ pub(super) struct Votes {
 /// What this node has learned about the history of the cluster, other than from heartbeats.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The incarnations that promised with a floor of 0. Earlier releases give no other sign.
+    /// The incarnations that promised with a floor of 0. Their heartbeats may have been missed.
     blank: BTreeMap<NodeId, Incarnation>,
     /// The joining incarnations that have promised.
     votes: BTreeMap<NodeId, (Incarnation, Votes)>,
@@ -34,9 +34,6 @@ pub(super) struct History {
     seen: BTreeMap<NodeId, u64>,
     /// The number of the last view that the witness has granted, once it has answered.
     pub(super) witnessed: Option<u64>,
-    /// This node behaves like an earlier release, which takes every node to have history.
-    #[cfg(test)]
-    pub(super) is_ignored: bool,
 }
 
 impl History {
@@ -58,8 +55,8 @@ impl History {
         self.blank.get(&member.node) == Some(&member.incarnation)
     }
 
-    /// The number of an unknown view that a node has installed. For an earlier release, which has
-    /// no open votes, a promise looks the same.
+    /// The number of an unknown view that a node has installed. Without an open vote, a promise
+    /// looks the same.
     pub(super) fn later_view(&self, member: &Member) -> Option<u64> {
         let Votes { floor, open } = self.votes(member)?;
         let settled = open.as_ref().map_or(*floor, |it| it.settled);

@@ -6,8 +6,8 @@
 //! show that the base of a ballot has no successor; the other nodes of the ballot must show that
 //! ([`cmand_quorum::Rule::is_conclusive`]). It has history again once it installs a quorate view.
 //!
-//! Both sides enforce the rule, because either may be of an earlier release. The proposer leaves
-//! the node out of an inconclusive ballot, and the node accepts no value in one.
+//! Both sides enforce the rule. The proposer leaves the node out of an inconclusive ballot, and the
+//! node accepts no value in one.
 
 use cmand_quorum::Ground;
 

@@ -19,15 +19,12 @@ use crate::endpoint::Origin;
 use crate::event::Eviction;
 use crate::wire::Heartbeat;
 
-/// The first protocol with these rules.
-pub(super) const PERMISSIVE_PROTOCOL: u16 = 5;
-
 /// Detection times for which a reachable majority tries to continue its view.
 const CONTINUE_TIMEOUT: u64 = 3;
 
 /// Whether the sender takes part in a first view.
 pub(super) fn bootstraps(peers: Peers, beat: &Heartbeat) -> bool {
-    beat.founds || peers.config.is_permissive && beat.protocol >= PERMISSIVE_PROTOCOL
+    beat.founds || peers.config.is_permissive
 }
 
 /// The nodes that could take part in a strict bootstrap, each with whether it has history.
@@ -86,8 +83,6 @@ struct Rank {
     would_be_quorate: bool,
     /// Its size, if it has a view.
     members: usize,
-    /// It runs a release that would not give way.
-    is_strict: bool,
 }
 
 /// Compares a mismatched sender's side with this node's. `None` if this node cannot or need not
@@ -109,7 +104,6 @@ pub(crate) fn compare(state: &State, peers: Peers, from: Origin) -> Option<Order
         is_quorate: beat.quorate,
         would_be_quorate: votes * 2 > u64::from(summary.expected_votes),
         members: beat.view.map_or(0, |_| theirs.len()),
-        is_strict: beat.protocol < PERMISSIVE_PROTOCOL,
     };
     // The others cannot come over while they have dropped a node of this side.
     let is_listed = ours.iter().all(|it| listed.contains_key(it));
@@ -117,7 +111,6 @@ pub(crate) fn compare(state: &State, peers: Peers, from: Origin) -> Option<Order
         is_quorate: state.has_votes(peers),
         would_be_quorate: is_listed && config.rule().is_majority(both),
         members: state.view().map_or(0, |_| ours.len()),
-        is_strict: false,
     };
     // A fellow member differs only for a moment, during a push.
     let must_stay = own.is_quorate && (!is_listed || state.is_member(from.node, from.incarnation));

@@ -24,7 +24,6 @@ use crate::Member;
 use crate::NodeId;
 use crate::detector::Peers;
 use crate::wire::Disk;
-use crate::wire::HEALTH_PROTOCOL;
 use crate::wire::Heartbeat;
 use crate::wire::NODE_LIMIT;
 
@@ -151,17 +150,8 @@ impl<'a> Graph<'a> {
         for node in state.leaving().iter().chain(&evicted) {
             self.stayers.remove(node);
         }
-        // A node of an earlier release would wait for the proposal of one that is left out.
-        let protocol = || match state.view {
-            Some(_) => state.protocol(peers),
-            None => state.protocol_of(peers, peers.reachable().map(|(member, _)| member), 1),
-        };
-        let mut failing = self.nodes.clone();
-        failing.retain(|node| state.disk_of(peers, *node) == Disk::Failing);
-        if !failing.is_empty() && protocol() >= HEALTH_PROTOCOL {
-            for candidates in [&mut self.stayers, &mut self.joiners, &mut self.returners] {
-                candidates.retain(|node, _| !failing.contains(node));
-            }
+        for candidates in [&mut self.stayers, &mut self.joiners, &mut self.returners] {
+            candidates.retain(|node, _| state.disk_of(peers, *node) != Disk::Failing);
         }
     }
 
@@ -255,7 +245,7 @@ impl<'a> Graph<'a> {
         let direct = self.bits(self.stayers.keys());
         let reaches_all = |node| (self.reached_by(node) | self.bits([node])) & direct == direct;
         let is_connected = hidden.is_empty() && self.stayers.keys().all(reaches_all);
-        if is_connected || self.state.protocol(self.peers) < HEALTH_PROTOCOL {
+        if is_connected {
             return None;
         }
         let mut graph = self.clone();

@@ -19,18 +19,12 @@ use crate::Instant;
 use crate::detector::Peers;
 use crate::groups::Groups;
 
-/// The first protocol whose nodes prefer a node with groupd.
-pub(super) const SERVING_PROTOCOL: u16 = 4;
-
-/// The first protocol whose nodes also count lockspaces here, and check for agreement.
-const AGREED_PROTOCOL: u16 = 5;
-
-/// How this node ranks against its peer, under the rules of a protocol.
-fn compare(groups: &Groups, [own, other]: [NodeId; 2], protocol: u16) -> Ordering {
+/// How this node ranks against its peer.
+fn compare(groups: &Groups, [own, other]: [NodeId; 2]) -> Ordering {
     let rank = |node| {
         (
-            protocol >= SERVING_PROTOCOL && groups.has(SERVING, node),
-            (protocol >= AGREED_PROTOCOL).then(|| groups.count_of(LOCKSPACE_PREFIX, node)),
+            groups.has(SERVING, node),
+            groups.count_of(LOCKSPACE_PREFIX, node),
         )
     };
     rank(own).cmp(&rank(other))
@@ -44,30 +38,29 @@ impl Preference {
     pub(super) fn observe(&mut self, peers: Peers, view: &Installed, other: NodeId) {
         let echo = peers.beat(other).map(|beat| Instant(beat.echo.1));
         if echo.is_some_and(|at| peers.now.since(at) < peers.config.late_ms()) {
-            self.0 = Some(compare(
-                view.groups(),
-                [peers.config.node, other],
-                AGREED_PROTOCOL,
-            ));
+            self.0 = Some(compare(view.groups(), [peers.config.node, other]));
         }
     }
 
-    /// Adds the latest preference to a tie.
-    pub(super) fn apply(&self, tie: &mut Tie, peers: Peers, view: &Installed, protocol: u16) {
+    /// Adds the latest preference to a tie. There is none unless the peer's incarnation in the view
+    /// has been heard.
+    pub(super) fn apply(&self, tie: &mut Tie, peers: Peers, view: &Installed, has_heard_all: bool) {
         let pair = [peers.config.node, tie.node];
-        let mut rank = compare(view.groups(), pair, protocol);
+        let mut rank = compare(view.groups(), pair);
         if view.value().member(tie.node).is_none() {
             // After a false fencing success they share no table, but know each other's view number.
             let theirs = peers.record(tie.node).and_then(|it| it.newest()?.1.view);
             rank = Some(view.value().id.number).cmp(&theirs.map(|it| it.number));
             tie.is_agreed = Some(true);
-        } else if protocol >= AGREED_PROTOCOL {
+        } else if has_heard_all {
             let mut is_stable = self.0 == Some(rank);
             view.preview_groups(|groups| {
-                rank = compare(groups, pair, protocol);
+                rank = compare(groups, pair);
                 is_stable &= self.0 == Some(rank);
             });
             tie.is_agreed = Some(is_stable || peers.has_exited(tie.node));
+        } else {
+            return;
         }
         tie.preferred = rank.is_ne().then_some(pair[usize::from(rank.is_lt())]);
     }

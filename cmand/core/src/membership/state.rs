@@ -10,6 +10,7 @@ use cmand_quorum::Ground;
 use cmand_quorum::Proposal;
 use cmand_quorum::Role;
 use cmand_view::groups::SERVING;
+use cmand_view::protocols;
 
 use super::announced::Announced;
 use super::barred::Barred;
@@ -18,7 +19,6 @@ use super::evidence::Evidence;
 use super::history::History;
 use super::mismatch::Mismatches;
 use super::preference::Preference;
-use super::preference::SERVING_PROTOCOL;
 use super::recount::Recount;
 use super::storage::Storage;
 use super::tie::TieState;
@@ -30,7 +30,6 @@ use crate::Incarnation;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
-use crate::PROTOCOL;
 use crate::Petition;
 use crate::RememberedConfig;
 use crate::Tie;
@@ -109,7 +108,7 @@ pub(crate) struct State {
     pub(super) barred: Barred,
     pub(super) evidence: Evidence,
     pub(super) window: Window,
-    /// [`PROTOCOL`], or an earlier one in tests.
+    /// The highest protocol of this build, or an earlier one in tests.
     pub(super) own_protocol: u16,
     /// When the process began to listen.
     started_at: Instant,
@@ -147,7 +146,7 @@ impl State {
             barred: Barred::default(),
             evidence: Evidence::new(env.now),
             window: Window::default(),
-            own_protocol: PROTOCOL,
+            own_protocol: protocols::CMAND.max,
             started_at: env.now,
             had_view: false,
         }
@@ -331,30 +330,31 @@ impl State {
         (!is_member && number < self.view_id()?.number).then_some(number)
     }
 
+    /// For each other member, the newest heartbeat of its incarnation in the view. There is none if
+    /// that member has just joined, or if a later incarnation has replaced it.
+    fn member_heartbeats<'a>(
+        &'a self,
+        peers: Peers<'a>,
+    ) -> impl Iterator<Item = Option<&'a Heartbeat>> {
+        let others = self
+            .members()
+            .filter(move |member| peers.config.is_peer(member.node));
+        others.map(move |member| {
+            let (incarnation, beat) = peers.record(member.node)?.newest()?;
+            (incarnation == member.incarnation).then_some(beat)
+        })
+    }
+
+    /// Whether every member has been heard in the incarnation that the view has.
+    pub(crate) fn has_heard_all(&self, peers: Peers) -> bool {
+        self.member_heartbeats(peers).all(|beat| beat.is_some())
+    }
+
     /// The highest protocol that all members are known to support.
     pub(crate) fn protocol(&self, peers: Peers) -> u16 {
-        self.protocol_of(peers, self.members(), 1)
-    }
-
-    /// Whether some member is known to lack this protocol.
-    pub(crate) fn lacks_protocol(&self, peers: Peers, protocol: u16) -> bool {
-        self.protocol_of(peers, self.members(), protocol) < protocol
-    }
-
-    /// The lowest protocol of these nodes. One without a heartbeat counts as `unknown`.
-    pub(super) fn protocol_of(
-        &self,
-        peers: Peers,
-        members: impl Iterator<Item = Member>,
-        unknown: u16,
-    ) -> u16 {
-        let others = members.filter(|member| peers.config.is_peer(member.node));
-        let protocols = others.map(|member| {
-            let newest = peers.record(member.node).and_then(|record| record.newest());
-            let newest = newest.filter(|(incarnation, _)| *incarnation == member.incarnation);
-            newest.map_or(unknown, |(_, beat)| beat.protocol)
-        });
-        protocols.fold(self.own_protocol, u16::min)
+        self.member_heartbeats(peers)
+            .map(|beat| beat.map_or(protocols::CMAND.min, |beat| beat.protocol))
+            .fold(self.own_protocol, u16::min)
     }
 
     pub(super) fn disk_of(&self, peers: Peers, node: NodeId) -> Disk {
@@ -434,11 +434,11 @@ impl State {
         })
     }
 
-    /// The members that run groupd, whose half asks the witness first. There are none while a
-    /// member would not know this rule.
+    /// The members that run groupd, whose half asks the witness first. There are none until
+    /// every member has been heard.
     pub(super) fn serving(&self, peers: Peers) -> BTreeSet<NodeId> {
         let view = self.view.as_ref();
-        let view = view.filter(|_| self.protocol(peers) >= SERVING_PROTOCOL);
+        let view = view.filter(|_| self.has_heard_all(peers));
         let serves = |node: &NodeId| view.is_some_and(|it| it.groups().has(SERVING, *node));
         self.members().map(|it| it.node).filter(serves).collect()
     }
@@ -705,10 +705,6 @@ pub(super) fn assert_legal(config: &Config, value: &Value) {
 
 /// Whether a node lacks history.
 pub(super) fn is_blank(state: &State, peers: Peers, member: &Member) -> bool {
-    #[cfg(test)]
-    if state.history.is_ignored {
-        return false;
-    }
     let (node, incarnation) = (member.node, member.incarnation);
     // The members of a provisional view store no digest, but remember their votes while it lasts.
     if node == peers.config.node {

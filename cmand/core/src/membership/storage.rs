@@ -111,11 +111,6 @@ impl Storage {
         self.half
     }
 
-    /// Whether the file may still have a mark that was cleared.
-    pub(super) fn is_clearing(&self) -> bool {
-        !self.has_written(self.cleared)
-    }
-
     pub(super) fn set_half(&mut self, now: Instant, half: Option<u64>, out: &mut Output) {
         match std::mem::replace(&mut self.half, half) {
             old if old == half => {}

@@ -10,10 +10,6 @@ use crate::wire::NodeIdOrNone;
 
 /// For the tests of whole clusters.
 impl Membership {
-    pub(crate) fn ignore_history(&mut self) {
-        self.state.history.is_ignored = true;
-    }
-
     pub(crate) fn observe_round(&mut self, round: u64) -> bool {
         capture(|out| self.proposer.observe_round(round, out)).0
     }

@@ -19,9 +19,6 @@ use crate::wire::WindowNotice;
 /// The longest window. A covered node that has really failed blocks its locks for this long.
 pub const WINDOW_MS_MAX: u32 = 15 * 60 * 1000;
 
-/// The first protocol with windows.
-pub(crate) const WINDOW_PROTOCOL: u16 = 4;
-
 /// An open maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WindowStatus {

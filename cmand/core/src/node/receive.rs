@@ -21,9 +21,6 @@ use crate::transport::is_proof;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
 
-/// An earlier protocol would count the votes of an expelled node that sends heartbeats.
-const PROOF_PROTOCOL: u16 = 5;
-
 impl Core {
     /// Handles a datagram that arrived at this node's address on a link.
     pub fn handle_datagram(
@@ -66,15 +63,18 @@ impl Core {
         let Message::Heartbeat(beat) = message else {
             return;
         };
+        if beat.is_outdated() {
+            return;
+        }
         let (own, out) = (
             self.heartbeat(now),
             &mut Output::new(fx, &mut self.counters),
         );
-        if beat.protocol.min(own.protocol) >= PROOF_PROTOCOL && !beat.half().is_expelled {
+        if !beat.half().is_expelled {
             self.transport
                 .answer(header.origin(at), beat.time, own, out);
         }
-        // With pill disks, a holder of an earlier release keeps feeding the watchdog.
+        // With pill disks, the reset depends on the holder, so the node asks as well.
         let resets_itself = self
             .lease
             .as_ref()
@@ -113,6 +113,12 @@ impl Core {
                 if beat.half().is_expelled =>
             {
                 Ok(self.check_fencing(now, from, &beat, out))
+            }
+            Received::Current(Message::Heartbeat(beat))
+            | Received::Rival(Message::Heartbeat(beat))
+                if beat.is_outdated() =>
+            {
+                Ok(self.on_outdated(now, from, &beat, out))
             }
             Received::Current(Message::Heartbeat(beat)) => {
                 Ok(self.on_heartbeat(now, from, &beat, out))
@@ -228,6 +234,23 @@ impl Core {
             self.drive(now, out, |it, cx| it.handle_heartbeat(cx, from, beat));
         }
         refutation.max(Review::when(has_news))
+    }
+
+    /// Handles a heartbeat whose sender would follow other quorum rules. It can prove that a fenced
+    /// node runs, but is never echoed, so neither node counts the other as reachable.
+    fn on_outdated(
+        &mut self,
+        now: Instant,
+        from: Origin,
+        beat: &Heartbeat,
+        out: &mut Output,
+    ) -> Review {
+        self.detector.record(from.node).note_outdated(now);
+        // A node that was upgraded too early must not stop the nodes of the running cluster.
+        let may_reject = self.state().is_quorate(self.peers(now));
+        self.transport
+            .refuse_protocol(now, from, beat.protocol, may_reject, out);
+        self.check_fencing(now, from, beat, out)
     }
 
     /// Handles a heartbeat from a second incarnation of a peer.

@@ -22,14 +22,12 @@ use crate::groups::Operation;
 use crate::membership::DeadWire;
 use crate::membership::Standing;
 use crate::membership::State;
-use crate::membership::WINDOW_PROTOCOL;
 use crate::seal::Keys;
 use crate::seal::Secret;
 use crate::services::lease::OwnLease;
 use crate::services::local_groups::LocalGroups;
 use crate::services::offers::Offers;
 use crate::services::reconfig::Reconfig;
-use crate::services::tokens;
 use crate::services::tokens::Denial;
 use crate::services::tokens::TokenClaim;
 
@@ -120,13 +118,12 @@ impl Core {
         claim: TokenClaim,
         fx: &mut dyn Sink,
     ) -> Result<(), Denial> {
-        let (state, peers) = (self.state(), self.peers(now));
-        if state.lacks_protocol(peers, tokens::PROTOCOL) {
-            return Err(Denial::OlderMember);
-        }
-        // The protocol of a member that has just joined or restarted is unknown.
-        let is_known = state.protocol(peers) >= tokens::PROTOCOL;
-        let claim = if is_known { claim } else { claim.postponed() };
+        let has_heard_all = self.state().has_heard_all(self.peers(now));
+        let claim = if has_heard_all {
+            claim
+        } else {
+            claim.postponed()
+        };
         let sent = self.tell(now, &claim.encode(), fx);
         sent.map_err(|_| Denial::Inquorate)
     }
@@ -223,8 +220,6 @@ impl Core {
             ))
         } else if let Some(node) = nodes.iter().find(|it| state.member(**it).is_none()) {
             Some(format!("{} is not a member", self.config.name(*node)))
-        } else if state.protocol(peers) < WINDOW_PROTOCOL {
-            Some("a member runs an earlier release; finish the upgrade".to_owned())
         } else {
             let reason = "a node without quorum is reset by its watchdog, whose lease cannot be \
                           extended; add poison-pill disks, or stop the node instead";

@@ -30,6 +30,7 @@ mod lost_state;
 mod mismatched_files;
 mod permissive;
 mod permissive_seeds;
+mod protocols;
 mod recount;
 mod recount_seeds;
 mod rounds;

@@ -19,9 +19,7 @@ use crate::ViewId;
 use crate::env::Output;
 use crate::membership::Standing;
 use crate::services::lease::OwnLease;
-use crate::wire::Fate;
 use crate::wire::LeaseReport;
-use crate::wire::MARKS_PROTOCOL;
 use crate::wire::Message;
 
 impl Core {
@@ -59,12 +57,7 @@ impl Core {
         if self.has_stopped() {
             return;
         }
-        // A peer counts as reachable for a while after its leave, and may restart meanwhile with an
-        // earlier release.
-        let view = self.state().value();
-        let has_left = |peer| view.is_some_and(|view| view.departed.contains(&(peer, Fate::Left)));
         let peers = self.peers(now).reachable();
-        let peers = peers.filter(|(it, beat)| beat.protocol >= MARKS_PROTOCOL && !has_left(*it));
         let nodes = Vec::from_iter(peers.map(|(member, _)| member.node));
         self.run(fx, |core, out| {
             for to in nodes {
@@ -141,11 +134,7 @@ impl Core {
         if let Some(report) = report {
             return self.grants.note_report(now, from, node, report);
         }
-        let mut report = self.grants.report(now, state, node);
-        if self.peers(now).contact(from).protocol < MARKS_PROTOCOL {
-            report.marks = None;
-        }
-        let report = Some(report);
+        let report = Some(self.grants.report(now, state, node));
         self.transport
             .send(from, Message::Lease { view, node, report }, out);
     }

@@ -11,8 +11,6 @@ use crate::NodeId;
 use crate::env::Env;
 use crate::wire::Heartbeat;
 
-/// The first protocol that knows the request.
-const PROTOCOL: u16 = 4;
 /// The detection times without a quorate peer before the first request.
 const REQUEST_DELAY: u64 = 3;
 
@@ -20,7 +18,7 @@ const REQUEST_DELAY: u64 = 3;
 pub(crate) struct Expulsion {
     /// The last heartbeat of a quorate peer, or else the first one after the expulsion.
     since: Option<Instant>,
-    /// When each peer that knows the request was last heard.
+    /// When each peer was last heard.
     heard: BTreeMap<NodeId, Instant>,
     asked_at: Option<Instant>,
 }
@@ -32,9 +30,6 @@ impl Expulsion {
         let Env { now, config } = env;
         self.since.take_if(|_| beat.quorate);
         let waited_ms = now.since(*self.since.get_or_insert(now));
-        if beat.protocol < PROTOCOL {
-            return false;
-        }
         self.heard.insert(from, now);
         self.heard.retain(|_, at| env.is_recent(*at));
         let Some(asking_ms) = waited_ms.checked_sub(REQUEST_DELAY * config.detection_ms) else {

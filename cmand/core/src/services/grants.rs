@@ -4,7 +4,6 @@
 //! `docs/internals/watchdog.md` has the safety argument.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 
 use cmand_view::watchdog::Armed;
 use cmand_view::watchdog::Lease;
@@ -25,9 +24,6 @@ use crate::wire::Grant;
 use crate::wire::LeaseFields;
 use crate::wire::LeaseReport;
 use crate::wire::Value;
-
-/// From this protocol on, the terms of a node cover the worst case of its watchdog driver.
-const DRIVER_PROTOCOL: u16 = 4;
 
 /// What this node may grant to an incarnation, which can be its own. An accepted value counts like
 /// the installed view, because it may be decided.
@@ -50,8 +46,6 @@ pub(super) fn grant(membership: &Membership, node: NodeId, incarnation: Incarnat
 pub(crate) struct Grants {
     /// The last membership of each node, if it was armed and has not ended in a clean leave.
     armed: BTreeMap<NodeId, (Member, Armed)>,
-    /// The nodes whose terms in `armed` cover their driver.
-    covered: BTreeSet<NodeId>,
     /// By node: the highest marks of the incarnation in `armed`, and of the one that sent last.
     marks: BTreeMap<NodeId, BTreeMap<Incarnation, Marks>>,
     /// By node: the arrival of the newest heartbeat that a grant has echoed.
@@ -137,11 +131,6 @@ impl Grants {
         let member = membership.state().member(node);
         if let Some(member) = member.filter(|it| it.incarnation == incarnation) {
             self.armed.insert(node, (*member, armed));
-            if beat.protocol >= DRIVER_PROTOCOL {
-                self.covered.insert(node);
-            } else {
-                self.covered.remove(&node);
-            }
         }
         let revoked = self.revoked.get(&node) == Some(&beat.boot);
         let grant = if revoked {
@@ -198,11 +187,10 @@ impl Grants {
         Vec::from_iter(others.filter(|from| !self.reports.contains_key(&(node, *from))))
     }
 
-    /// A victim of an earlier release has announced its nominal timeout, whatever its driver is. So
-    /// may one that this node knows only from reports.
+    /// A victim that this node knows only from reports gets the wait of an unknown driver.
     fn worst_case(&self, node: NodeId, boot: BootId, armed: Armed) -> Armed {
         let heard = self.armed.get(&node).map(|it| (it.0.boot, it.1));
-        if heard == Some((boot, armed)) && self.covered.contains(&node) {
+        if heard == Some((boot, armed)) {
             return armed;
         }
         let terms = armed.terms.for_unknown_driver();

@@ -14,7 +14,6 @@ use crate::Instant;
 use crate::NodeId;
 use crate::detector::Peers;
 use crate::membership::Membership;
-use crate::wire::HALF_PROTOCOL;
 
 #[derive(Debug)]
 pub(crate) struct OwnLease {
@@ -97,11 +96,11 @@ fn ballot(peers: Peers, membership: &Membership) -> Option<Instant> {
     let mut others = nodes.iter().filter(|it| peers.config.is_peer(it.node));
     others.try_fold(peers.now, |oldest, member| {
         let beat = peers.beat_of(member.node, member.incarnation)?;
-        // Earlier releases do not allow for this grant when they fence: see `Grants::note_view`.
+        // The nodes that fence allow for this grant: see `Grants::note_view`.
         let counts = beat.lease().grant.majority
             && beat.half().is_pledged
             && beat.view == state.view_id()
-            && state.protocol(peers) >= HALF_PROTOCOL;
+            && state.has_heard_all(peers);
         counts.then(|| oldest.min(Instant(beat.echo.1)))
     })
 }

@@ -11,9 +11,6 @@ use crate::Effect;
 use crate::NodeId;
 use crate::ViewId;
 
-/// The first protocol whose members sync a view's number before it is decided, and read claims.
-pub(crate) const PROTOCOL: u16 = 3;
-
 /// The most requests that wait on one node.
 const WAITING_LIMIT: usize = 128;
 
@@ -30,8 +27,6 @@ const PREFIX: &[u8] = b"token:";
 pub enum Denial {
     /// This node is not a quorate member.
     Inquorate,
-    /// Some member does not support tokens.
-    OlderMember,
     /// Another cluster may be issuing tokens.
     Provisional,
     /// The count or the view number does not fit a token.
@@ -42,7 +37,6 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Inquorate => "inquorate",
-            Self::OlderMember => "not all members run cmand 0.2.0 or later; upgrade them",
             Self::Provisional => "another cluster could be quorate; see cmand.tokens in cmand(8)",
             Self::Exhausted => "this view has no tokens left; see cmand(8)",
         })
@@ -169,7 +163,7 @@ impl<C> Tokens<C> {
                     tag: view.tag,
                 };
                 (self.view, self.claimed) = (view.quorate.then_some(id), 0);
-                // The protocol was checked for the members of the previous view only.
+                // The claim was made when the members of the previous view had been heard.
                 self.queued.append(&mut self.claimants);
             }
             Effect::Quorum { quorate, .. } => self.is_quorate = *quorate,
@@ -270,8 +264,8 @@ mod tests {
         let new = tokens.next_claim().unwrap();
         tokens.handle_unsent(old, Denial::Inquorate);
         assert_eq!(deliver(&mut tokens, 1, old), []);
-        tokens.handle_unsent(new, Denial::OlderMember);
-        assert_eq!(tokens.take_answers(), [('a', Err(Denial::OlderMember))]);
+        tokens.handle_unsent(new, Denial::Inquorate);
+        assert_eq!(tokens.take_answers(), [('a', Err(Denial::Inquorate))]);
     }
 
     #[test]

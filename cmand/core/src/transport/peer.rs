@@ -88,7 +88,6 @@ pub(crate) struct Contact {
     pub(crate) met_at: Option<Instant>,
     /// The links on which it receives from this node.
     pub(crate) heard_on: Option<HeardOn>,
-    pub(crate) protocol: u16,
 }
 
 #[derive(Debug)]

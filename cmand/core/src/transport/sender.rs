@@ -36,8 +36,6 @@ pub(crate) struct Sender {
     packets: u64,
     /// Identifies the fragments of one message.
     message_id: u32,
-    /// The highest protocol that all members are known to support.
-    protocol: u16,
     /// Group messages that wait to be packed.
     outbox: BTreeMap<NodeId, Vec<Message>>,
     loopback: VecDeque<Message>,
@@ -52,7 +50,6 @@ impl Sender {
             keys,
             packets: 0,
             message_id: 0,
-            protocol: 1,
             outbox: BTreeMap::new(),
             loopback: VecDeque::new(),
         }
@@ -69,10 +66,6 @@ impl Sender {
 
     pub(super) fn rekey(&mut self, keys: &Keys) {
         (self.key, self.keys) = (keys.key(self.node, self.incarnation), keys.clone());
-    }
-
-    pub(super) fn set_protocol(&mut self, protocol: u16) {
-        self.protocol = protocol;
     }
 
     pub(crate) fn packets(&self) -> u64 {
@@ -131,7 +124,7 @@ impl Sender {
         mtu: usize,
         out: &mut Output,
     ) {
-        for message in crate::wire::pack(batch, mtu - HEADER - TAG - PREFIX, self.protocol) {
+        for message in crate::wire::pack(batch, mtu - HEADER - TAG - PREFIX) {
             self.seal(None, to, &message, mtu, out);
         }
     }

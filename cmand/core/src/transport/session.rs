@@ -139,12 +139,11 @@ impl Session {
         env: Env,
         link: LinkId,
         serial: Option<u64>,
-        protocol: u16,
         beat: &mut Heartbeat,
     ) {
         if let Some(Link { sizes, .. }) = self.links.get_mut(&link) {
             beat.largest = sizes.largest(env.now, env.config.window_ms());
-            let period = env.config.beats_per_proof(protocol);
+            let period = env.config.beats_per_proof();
             if let Some(size) = serial.and_then(|serial| sizes.probe(serial, period)) {
                 beat.pad(size - HEADER - TAG);
             }

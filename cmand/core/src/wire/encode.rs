@@ -302,7 +302,7 @@ fn rules(out: &mut Writer, summary: &FileSummary) {
     if let Ties::Witness(id) = summary.ties {
         out.raw(&id.to_le_bytes());
     }
-    // Release 0.1.0 drops a summary with bit 1. It still sees from the digest that files differ.
+    // Bit 0 is `wait_for_all`, and bit 1 means that fencing is disabled.
     out.u8(u8::from(summary.wait_for_all) | u8::from(!summary.has_fencing) << 1);
 }
 

@@ -2,14 +2,11 @@
 //! The heartbeat fields for halves and expulsion: u8 3, flags u8, and a mark u32 if flag 8 is set.
 //!
 //! They follow the timestamps in [`Heartbeat::later`], and are omitted while they have their
-//! defaults. Earlier releases skip them.
+//! defaults.
 
 use super::Disk;
 use super::Heartbeat;
 use super::Reader;
-
-/// The first protocol with these fields.
-pub(crate) const HALF_PROTOCOL: u16 = 4;
 
 const TAG: u8 = 3;
 const DISK_MASK: u8 = 3;

@@ -1,17 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The heartbeat fields of protocol 3: the quality of the sender's links and the state of its disk.
+//! The heartbeat fields with the quality of the sender's links and the state of its disk.
 //!
-//! They are the first bytes of [`Heartbeat::later`], which earlier releases skip: late u64,
-//! lossy u64, disk u8. Bit `i` of a mask refers to entry `i` of [`Heartbeat::heard`].
+//! They are the first bytes of [`Heartbeat::later`]: late u64, lossy u64, disk u8.
+//! Bit `i` of a mask refers to entry `i` of [`Heartbeat::heard`].
 //! That list has at most 63 entries, so the top bit of `late` is free for [`Health::is_blank`].
 
 use super::Heartbeat;
 use super::Malformed;
 use super::Reader;
 use crate::NodeId;
-
-/// The first protocol with these fields and the rules that use them.
-pub(crate) const HEALTH_PROTOCOL: u16 = 3;
 
 /// The bit of [`Health::is_blank`].
 const BLANK: u64 = 1 << (super::NODE_LIMIT - 1);
@@ -36,7 +33,7 @@ pub(crate) struct Health {
     /// Reachable nodes from which consecutive heartbeats were lost recently.
     pub(crate) lossy: u64,
     pub(crate) disk: Disk,
-    /// The sender has no history. Releases before 0.3.0 never report this.
+    /// The sender has no history.
     pub(crate) is_blank: bool,
 }
 
@@ -65,12 +62,9 @@ impl Health {
 }
 
 impl Heartbeat {
-    /// The sender's report; the default for a sender with an earlier protocol.
+    /// The sender's report.
     pub(crate) fn health(&self) -> Health {
-        let health = Health::decode(&self.later).ok();
-        health
-            .filter(|_| self.protocol >= HEALTH_PROTOCOL)
-            .unwrap_or_default()
+        Health::decode(&self.later).unwrap_or_default()
     }
 
     /// The nodes in one of the masks of [`Self::health`].

@@ -19,9 +19,6 @@ use super::Reader;
 use super::Writer;
 use crate::BootId;
 
-/// The first protocol with marks. They need no agreement, so each receiver's own protocol decides.
-pub(crate) const MARKS_PROTOCOL: u16 = 4;
-
 /// The length of the health report.
 const OFFSET: usize = 17;
 

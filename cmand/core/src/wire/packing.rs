@@ -11,9 +11,6 @@ use super::Message;
 use super::PACKED_LIMIT;
 use crate::NodeId;
 
-/// The protocol that brought [`Message::Run`].
-const RUN_PROTOCOL: u16 = 2;
-
 /// Bytes of an entry or a chunk without those that it carries.
 const ENTRY: usize = 8 + 4 + 8 + CHUNK;
 const CHUNK: usize = 1 + 4;
@@ -23,9 +20,9 @@ const ORDER: usize = 1 + 16 + 2 + 8;
 const RUN: usize = ORDER + ENTRY - CHUNK;
 const SUBMIT: usize = 1 + 16 + 8 + 2 + 16;
 
-/// The same in as few messages of this protocol as fit `room`. Only a single chunk that is longer
+/// The same in as few messages as fit `room`. Only a single chunk that is longer
 /// makes a longer one.
-pub(crate) fn pack(messages: Vec<Message>, room: usize, protocol: u16) -> Vec<Message> {
+pub(crate) fn pack(messages: Vec<Message>, room: usize) -> Vec<Message> {
     let mut packed: Vec<(Message, usize)> = Vec::new();
     for message in messages {
         let left = match packed.last_mut() {
@@ -39,13 +36,13 @@ pub(crate) fn pack(messages: Vec<Message>, room: usize, protocol: u16) -> Vec<Me
     }
     let mut parts = Vec::with_capacity(packed.len());
     for (message, _) in packed {
-        cut(message, room, protocol, &mut parts);
+        cut(message, room, &mut parts);
     }
     parts
 }
 
 /// Adds a message to `parts`; entries go in as many messages as they take packets.
-fn cut(message: Message, room: usize, protocol: u16, parts: &mut Vec<Message>) {
+fn cut(message: Message, room: usize, parts: &mut Vec<Message>) {
     let Message::Order {
         view,
         entries,
@@ -62,7 +59,7 @@ fn cut(message: Message, room: usize, protocol: u16, parts: &mut Vec<Message>) {
         });
         let of_run = fitting(in_run.map(|(entry, _)| entry), RUN, CHUNK, room);
         let of_order = fitting(rest.as_slice().iter(), ORDER, ENTRY, room).max(1);
-        parts.push(if protocol >= RUN_PROTOCOL && of_run >= of_order {
+        parts.push(if of_run >= of_order {
             let entries = rest.by_ref().take(of_run);
             Message::Run {
                 view,
@@ -289,22 +286,6 @@ mod tests {
     }
 
     #[test]
-    fn entries_fill_packets_and_none_is_lost() {
-        let packed = pack((1..=40).map(|n| order(n, n / 2)).collect(), 1344, 1);
-        let mut sequences = Vec::new();
-        for message in &packed {
-            assert!(message.encode().len() <= 1344);
-            if let Message::Order { entries, .. } = message {
-                let length = ORDER + entries.len() * (ENTRY + 64);
-                assert_eq!(message.encode().len(), length);
-                sequences.extend(entries.iter().map(|entry| entry.sequence));
-            }
-        }
-        assert_eq!(sequences, (1..=40).collect::<Vec<u64>>());
-        assert_eq!(packed.len(), 3);
-    }
-
-    #[test]
     fn successive_entries_of_one_sender_go_as_runs_where_that_takes_fewer_packets() {
         let entries = |message: &Message| {
             if let Message::Order { entries, .. } = message {
@@ -331,7 +312,7 @@ mod tests {
                 [14, 14, 8].map(|n| ORDER + n * (ENTRY + 64)).to_vec(),
             ),
         ] {
-            let packed = pack(messages.clone(), 1344, RUN_PROTOCOL);
+            let packed = pack(messages.clone(), 1344);
             let encoded = packed.iter().map(|message| message.encode().len());
             assert_eq!(encoded.collect::<Vec<usize>>(), lengths);
             let sent = messages.iter().flat_map(entries);
@@ -341,7 +322,7 @@ mod tests {
 
     #[test]
     fn submits_join_only_where_their_numbers_follow() {
-        let packed = pack([1, 2, 3, 5].map(|n| submit(n, n)).to_vec(), 1344, 1);
+        let packed = pack([1, 2, 3, 5].map(|n| submit(n, n)).to_vec(), 1344);
         let [
             first @ Message::Submit {
                 number: 1,
@@ -360,12 +341,13 @@ mod tests {
 
     #[test]
     fn what_only_grows_rides_along_and_is_said_once() {
-        assert_eq!(pack(vec![ack(3), ack(5), ack(4)], 1344, 1), [ack(5)]);
-        assert_eq!(pack(vec![stable(3), stable(7)], 1344, 1), [stable(7)]);
-        assert_eq!(pack(vec![stable(3), order(9, 4)], 1344, 1), [order(9, 4)]);
-        assert_eq!(pack(vec![order(9, 4), stable(8)], 1344, 1), [order(9, 8)]);
-        assert_eq!(pack(vec![ack(3), submit(1, 4)], 1344, 1), [submit(1, 4)]);
-        let with_ack = pack(vec![submit(1, 4), ack(7)], 1344, 1);
+        assert_eq!(pack(vec![ack(3), ack(5), ack(4)], 1344), [ack(5)]);
+        assert_eq!(pack(vec![stable(3), stable(7)], 1344), [stable(7)]);
+        let alone = |message| pack(vec![message], 1344);
+        assert_eq!(pack(vec![stable(3), order(9, 4)], 1344), alone(order(9, 4)));
+        assert_eq!(pack(vec![order(9, 4), stable(8)], 1344), alone(order(9, 8)));
+        assert_eq!(pack(vec![ack(3), submit(1, 4)], 1344), [submit(1, 4)]);
+        let with_ack = pack(vec![submit(1, 4), ack(7)], 1344);
         let [
             Message::Submit {
                 received: 7,
@@ -386,8 +368,8 @@ mod tests {
             stable: 1,
         };
         let both = vec![stable(3), later];
-        assert_eq!(pack(both.clone(), 1344, 1), both);
+        assert_eq!(pack(both.clone(), 1344), both);
         let tight = vec![order(1, 0), order(2, 0)];
-        assert_eq!(pack(tight.clone(), 150, 1), tight);
+        assert_eq!(pack(tight, 150).len(), 2);
     }
 }

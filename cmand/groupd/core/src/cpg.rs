@@ -25,7 +25,6 @@ use crate::ipc::Message;
 use crate::ipc::Outcome;
 use crate::rings::Transition;
 use crate::stream::Outbox;
-use crate::wire::LIST_LIMIT;
 use crate::wire::NAME_LIMIT;
 use crate::wire::Operation;
 use crate::wire::PAYLOAD_LIMIT;
@@ -92,8 +91,6 @@ pub(crate) struct Cpg {
     /// A snapshot weighs as much as it has entries.
     iterators: Handles<Snapshot, ITERATOR_LIMIT>,
     memberships: BTreeMap<ClientId, Membership>,
-    /// The limit on `memberships` in the present ring.
-    process_limit: usize,
     /// While set, dlm_controld cannot join. It retries without a limit.
     pub(crate) excludes_dlm: bool,
     /// The names of the nodes that Pacemaker has confirmed as fenced.
@@ -108,7 +105,6 @@ impl Cpg {
             clients: BTreeSet::new(),
             iterators: Handles::default(),
             memberships: BTreeMap::new(),
-            process_limit: PROCESS_LIMIT,
             excludes_dlm: false,
             confirmed: Vec::new(),
         }
@@ -236,7 +232,7 @@ impl Cpg {
             Some(own) if own.stage == Stage::Leaving => Err(Error::Busy),
             Some(_) => Err(Error::Exist),
             None if self.memberships.values().any(is_same) => Err(Error::Exist),
-            None if self.memberships.len() >= self.process_limit => Err(Error::NoResources),
+            None if self.memberships.len() >= PROCESS_LIMIT => Err(Error::NoResources),
             None if self.groups.get(group).is_some_and(is_full) => Err(Error::NoResources),
             None => {
                 let stage = Stage::Joining { wants_ring };
@@ -386,11 +382,6 @@ impl Cpg {
         outbox: &mut Outbox,
         host: &mut dyn Host,
     ) {
-        self.process_limit = if transition.has_long_lists() {
-            PROCESS_LIMIT
-        } else {
-            LIST_LIMIT
-        };
         self.groups.install(transition, host);
         let clients: Vec<ClientId> = self.clients.iter().copied().collect();
         host.notify_all(&clients, &ring_event(ring), &[]);

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use cmand_view::GroupView;
 use cmand_view::View;
+use cmand_view::protocols;
+use cmand_view::protocols::TOO_OLD;
 
 use crate::Access;
 use crate::ClientId;
@@ -317,6 +319,10 @@ impl Groupd {
     ) {
         let current = Packet::decode(message).filter(|(epoch, _)| *epoch == self.rings.epoch());
         match current.map(|(_, packet)| packet) {
+            Some(Packet::Hello(hello)) if u16::from(hello.protocol) < protocols::GROUPD.min => {
+                let text = format!("no ring can form, because the groupd of node {from} {TOO_OLD}");
+                host.push(Effect::Warn(text));
+            }
             Some(Packet::Hello(hello)) => {
                 let transition = self.rings.handle_hello(from, hello);
                 self.announce(now, transition.as_ref(), host);

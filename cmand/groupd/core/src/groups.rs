@@ -25,8 +25,7 @@ const DELIVER_EVENT: u32 = 5;
 const FRAGMENT_EVENT: u32 = 17;
 
 const FULL: &str = "its group already has 128 members";
-const DROPPED: &str =
-    "the new ring allows only 128 members in a group or, with a groupd of 0.2.0, 200 on a node";
+const DROPPED: &str = "the new ring allows only 128 members in a group";
 
 /// A node and a pid.
 pub(crate) type Process = (NodeId, u32);

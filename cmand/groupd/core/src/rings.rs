@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use cmand_view::GroupView;
 use cmand_view::Member;
 use cmand_view::View;
+use cmand_view::protocols;
 
 use crate::Cluster;
 use crate::Host;
@@ -28,11 +29,9 @@ use crate::Reachability;
 use crate::forced::Cause;
 use crate::forced::Forced;
 use crate::turnout::Turnout;
-use crate::wire::ABSENCE_PROTOCOL;
 use crate::wire::Epoch;
 use crate::wire::Hello;
 use crate::wire::LIST_LIMIT;
-use crate::wire::PROTOCOL;
 use crate::wire::Packet;
 
 /// The hold time while fenced decides a tie. Pacemaker's CIB requests time out after 30 s.
@@ -57,13 +56,6 @@ pub(crate) struct Transition {
     pub(crate) joined: Vec<NodeId>,
     /// The state of each node that runs groupd.
     pub(crate) hellos: BTreeMap<NodeId, Hello>,
-}
-
-impl Transition {
-    /// Whether all nodes understand [`Packet::Members`]. If not, all ignore it.
-    pub(crate) fn has_long_lists(&self) -> bool {
-        self.hellos.values().all(|hello| hello.protocol >= 2)
-    }
 }
 
 /// This node's part in the current epoch.
@@ -337,30 +329,22 @@ impl Rings {
         if cmand.stage != Stage::Greeted || !cmand.hellos.keys().eq(&cmand.peers) {
             return None;
         }
-        // An earlier release lists the whole view, and all members must see the same ring.
-        let lists_all = cmand
-            .hellos
-            .values()
-            .any(|it| it.protocol < ABSENCE_PROTOCOL);
         let nodes = cmand.view.as_ref()?.members.iter().map(|it| it.node);
-        let (members, absent) = nodes.partition(|it| lists_all || cmand.peers.contains(it));
+        let (members, absent) = nodes.partition(|it| cmand.peers.contains(it));
         let highest = cmand.hellos.values().map(|hello| hello.ring).max()?;
         cmand.stage = Stage::Active;
         self.turnout = Turnout {
             absent,
             is_established: cmand.hellos.values().any(|hello| hello.has_been_quorate),
         };
-        let hellos = std::mem::take(&mut cmand.hellos);
+        let mut hellos = std::mem::take(&mut cmand.hellos);
         let mut surplus = std::mem::take(&mut cmand.surplus);
-        let mut transition = self.install((highest | 1).wrapping_add(1), members, hellos);
-        if transition.has_long_lists() {
-            for (node, hello) in &mut transition.hellos {
-                hello
-                    .processes
-                    .extend(surplus.remove(node).unwrap_or_default());
-            }
+        for (node, hello) in &mut hellos {
+            hello
+                .processes
+                .extend(surplus.remove(node).unwrap_or_default());
         }
-        Some(transition)
+        Some(self.install((highest | 1).wrapping_add(1), members, hellos))
     }
 
     fn install(
@@ -405,7 +389,7 @@ impl Rings {
         let (ring, previous) = (self.ring.number, self.formed_in);
         let has_been_quorate = self.has_been_quorate;
         let hello = || Hello {
-            protocol: PROTOCOL,
+            protocol: protocols::GROUPD.max as u8,
             ring,
             previous,
             processes: processes(),

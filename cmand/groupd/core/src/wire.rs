@@ -6,11 +6,11 @@
 //! | Kind | Body |
 //! | --- | --- |
 //! | 1, hello | protocol u8, ring u64, previous epoch or zeros, count u8, that many (pid, name) |
-//! | | from protocol 3 on, followed by u8: whether the sender has been quorate |
+//! | | followed by u8: whether the sender has been quorate |
 //! | 2, data | the next bytes of the sender's stream of records |
 //! | 3, withdraw | none |
 //! | 4, receipt | none |
-//! | 5, members (protocol 2) | count u8, that many (pid, name) |
+//! | 5, members | count u8, that many (pid, name) |
 //!
 //! A [`Record`] is its length (u32), a pid (u32), a group name, its kind (u8) and a body. A name
 //! is its length (u8) and its bytes.
@@ -20,12 +20,6 @@
 
 use crate::NodeId;
 use crate::ipc::MESSAGE_LIMIT;
-
-/// The highest protocol that this release supports.
-pub const PROTOCOL: u8 = 3;
-
-/// From this protocol on, a ring leaves out the nodes without groupd.
-pub(crate) const ABSENCE_PROTOCOL: u8 = 3;
 
 /// `CPG_MAX_NAME_LENGTH`.
 pub(crate) const NAME_LIMIT: usize = 128;
@@ -98,9 +92,7 @@ impl<'a> Packet<'a> {
                 out.extend(hello.ring.to_le_bytes());
                 put_epoch(&mut out, hello.previous.unwrap_or_default());
                 put_processes(&mut out, &hello.processes);
-                if hello.protocol >= ABSENCE_PROTOCOL {
-                    out.push(hello.has_been_quorate.into());
-                }
+                out.push(hello.has_been_quorate.into());
             }
             Self::Members(processes) => put_processes(&mut out, processes),
             Self::Data(bytes) => out.extend_from_slice(bytes),
@@ -285,7 +277,7 @@ impl<'a> Reader<'a> {
             ring,
             previous: (previous != Epoch::default()).then_some(previous),
             processes: self.processes()?,
-            has_been_quorate: protocol >= ABSENCE_PROTOCOL && self.u8()? != 0,
+            has_been_quorate: self.u8().is_some_and(|flag| flag != 0),
         })
     }
 }
@@ -300,13 +292,13 @@ mod tests {
         withdrawals: 3,
     };
 
-    fn hello(protocol: u8, processes: Vec<(u32, Vec<u8>)>) -> Packet<'static> {
+    fn hello(processes: Vec<(u32, Vec<u8>)>) -> Packet<'static> {
         Packet::Hello(Hello {
-            protocol,
+            protocol: 3,
             ring: 4,
             previous: Some(EPOCH),
             processes,
-            has_been_quorate: protocol >= 3,
+            has_been_quorate: true,
         })
     }
 
@@ -314,15 +306,13 @@ mod tests {
     fn packets_have_their_golden_bytes() {
         let epoch = b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
         let greeting = [
-            &b"\x01\x04\0\0\0\0\0\0\0"[..],
+            &b"\x03\x04\0\0\0\0\0\0\0"[..],
             epoch,
-            b"\x01\x09\0\0\0\x01g",
+            b"\x01\x09\0\0\0\x01g\x01",
         ]
         .concat();
-        let third = [b"\x03", &greeting[1..], b"\x01"].concat();
         for (packet, kind, body) in [
-            (hello(1, vec![(9, b"g".to_vec())]), 1, &greeting[..]),
-            (hello(3, vec![(9, b"g".to_vec())]), 1, &third[..]),
+            (hello(vec![(9, b"g".to_vec())]), 1, &greeting[..]),
             (Packet::Data(b"xy"), 2, b"xy"),
             (Packet::Withdraw, 3, b""),
             (Packet::Receipt, 4, b""),
@@ -369,7 +359,7 @@ mod tests {
     #[test]
     fn the_largest_packets_fit_a_cmand_message() {
         let processes = vec![(1, vec![0; NAME_LIMIT]); LIST_LIMIT];
-        for packet in [hello(PROTOCOL, processes), Packet::Data(&[0; DATA_LIMIT])] {
+        for packet in [hello(processes), Packet::Data(&[0; DATA_LIMIT])] {
             assert!(packet.encode(EPOCH).len() <= cmand_view::PAYLOAD_LIMIT);
         }
     }

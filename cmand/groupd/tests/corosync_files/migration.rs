@@ -26,8 +26,8 @@ fn an_existing_cluster_keeps_its_timeout_until_it_includes_consensus() {
     }
     settle(&nodes);
     assert!(nodes[1].home.read(TOML).contains("detection_ms = 2000"));
-    let health = nodes[1].health();
-    assert!(health.contains("include_consensus = true"), "{health}");
+    let advice = nodes[1].tool("config check").unwrap();
+    assert!(advice.contains("include_consensus = true"), "{advice}");
 
     // A reinstalled node takes the cluster's timeout, and keeps it at its next start.
     nodes[1].stop();

@@ -60,7 +60,7 @@ impl<'a> Remedies<'a> {
         let Some(cmand) = self.cmand else {
             return Check::INQUORATE.remedy.to_owned();
         };
-        let mut warnings = cmand.health.iter().flat_map(|health| &health.warnings);
+        let mut warnings = cmand.health.warnings.iter();
         if warnings.any(|(topic, _)| *topic == Topic::Key) {
             self.other_key()
         } else if !cmand.status.foreign.is_empty() {

@@ -64,13 +64,8 @@ pub(super) fn of_topic(topic: Topic, message: &str) -> Finding {
         Topic::Heuristics,
         Topic::Drill,
     ];
-    // Release 0.3.0 has no topic for the driver, but its texts can no longer change.
-    let is_released_driver_warning = topic == Topic::Watchdog
-        && ["is softdog", "keeps a pretimeout"]
-            .iter()
-            .any(|text| message.contains(text));
     let finding = check_of(topic).fails(message);
-    if topic == Topic::WatchdogDriver || is_released_driver_warning {
+    if topic == Topic::WatchdogDriver {
         finding.about(Subject::WatchdogDriver)
     } else if files.contains(&topic) {
         finding.about(Subject::Files)

@@ -30,10 +30,10 @@ fn healthy() -> Snapshot {
     let mut cmand = Cmand {
         status: fixture!("cman_tool", "status-alone.json"),
         nodes: fixture!("cman_tool", "nodes.json"),
-        health: Some(Health {
+        health: Health {
             fencing_enabled: true,
             ..Health::default()
-        }),
+        },
         timeline: None,
         round_trips: Vec::new(),
     };
@@ -66,7 +66,7 @@ fn cmand(snapshot: &mut Snapshot) -> &mut Cmand {
 }
 
 fn health(snapshot: &mut Snapshot) -> &mut Health {
-    cmand(snapshot).health.as_mut().unwrap()
+    &mut cmand(snapshot).health
 }
 
 fn fenced(snapshot: &mut Snapshot) -> &mut Fenced {
@@ -93,7 +93,6 @@ fn each_fault_fails_its_own_check() {
         cmand(it).status.quorate = false;
         cmand(it).status.protocol_max += 1;
     });
-    fails("OTHER_WARNING", |it| cmand(it).health = None);
     fails("FENCE_CONFIG", |it| {
         health(it).unfenceable.push("n3".into())
     });
@@ -195,25 +194,6 @@ fn the_manual_has_a_section_for_each_check_and_no_other() {
         .iter()
         .map(|it| format!("{}\n\n{}", it.name.to_lowercase(), it.severity.name()));
     assert_eq!(Vec::from_iter(documented), Vec::from_iter(checks));
-}
-
-#[test]
-fn a_peer_is_believed_only_about_its_own_watchdog_settings() {
-    for (names, expected) in [("n8, n9", ""), ("n8, PEER", "WATCHDOG_DEGRADED")] {
-        fails(expected, |snapshot| {
-            let peer = cmand(snapshot).nodes[1].clone();
-            let names = names.replace("PEER", &peer.name);
-            let message = format!(
-                "a change of [watchdog] is not yet in effect on {names}, so fencing may fail: \
-                 restart the daemons there, one node at a time"
-            );
-            health(snapshot).peers.push(PeerWarning {
-                node: peer.node,
-                topic: Topic::Watchdog,
-                message,
-            });
-        });
-    }
 }
 
 /// Every member finds these itself, or the node cannot tell the others. fenced shares the storage.

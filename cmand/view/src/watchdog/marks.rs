@@ -27,9 +27,9 @@ impl Marks {
 pub struct Trace {
     /// The boot that wrote last.
     pub boot: BootId,
-    /// Grows by one with each write of a holder. Release 0.2.0 writes zero, once in a boot.
+    /// Grows by one with each write of a holder.
     pub mark: u64,
-    /// The boots that wrote before it, newest first. Release 0.2.0 lists none.
+    /// The boots that wrote before it, newest first.
     pub ended: Vec<BootId>,
 }
 

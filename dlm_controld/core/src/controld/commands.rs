@@ -15,7 +15,6 @@ use crate::runs::Progress;
 use crate::runs::RunError;
 use crate::runs::Targets;
 use crate::wire::Message;
-use crate::wire::RUNS_COMMANDS;
 
 use super::Controld;
 use super::dropped;
@@ -33,8 +32,8 @@ impl Controld {
         fx: &mut Vec<Effect>,
     ) -> Result<(), RunError> {
         Command::parse(line)?;
-        if self.own.running() < Some(RUNS_COMMANDS) {
-            return Err(RunError::Protocol);
+        if self.own.running().is_none() {
+            return Err(RunError::NotJoined);
         }
         let mut nodes = self.own.members().clone();
         if let Some(only) = targets.only {
@@ -62,15 +61,7 @@ impl Controld {
 
     /// The command of an [`Effect::Run`] has ended, or could not be started.
     pub fn handle_ran(&self, id: String, ok: bool, fx: &mut Vec<Effect>) {
-        // In an older protocol the asking node has given up. A daemon that has just joined may be
-        // asked before it knows the protocol.
-        if self
-            .own
-            .running()
-            .is_none_or(|version| version >= RUNS_COMMANDS)
-        {
-            send(Message::Ran { id, ok }, fx);
-        }
+        send(Message::Ran { id, ok }, fx);
     }
 
     /// Takes a request that names this node. The sender's check of the command is not trusted.

@@ -77,9 +77,8 @@ pub enum Output {
     Lockspace(Effect),
     /// An effect of the POSIX locks.
     Posix(plock::desk::Effect),
-    /// Send fenced the number of running lockspaces. Unless that is 0, it has this node fenced if
-    /// the daemon exits.
-    Running(u32),
+    /// Tell fenced whether any lockspace runs. If so, it has this node fenced if the daemon exits.
+    Running(bool),
     /// Ask cmand for [`Input::Remnant`].
     WatchRemnant,
 }

@@ -15,9 +15,6 @@ pub struct Config {
     pub delegates: bool,
     /// A file is busy after this many consecutive requests. A wrong claim costs two extra messages.
     pub busy_streak: u32,
-    /// Whether a cancel ends at once the waiting for a file that is recalled, and not when its
-    /// owner has given it up; the same at all members, from [`crate::wire::CANCELS_RECALLED`] on.
-    pub cancels_recalled: bool,
     /// Whether this node's kernel cancels the request of a killed waiter. Otherwise it sends the
     /// unlock of a closed file, which must end the lock owner's waiting requests too.
     pub kernel_cancels: bool,
@@ -47,7 +44,6 @@ impl Config {
             ownership: false,
             delegates: true,
             busy_streak: 32,
-            cancels_recalled: false,
             kernel_cancels: true,
             detects_deadlocks: true,
             // Half of what a snapshot can hold.

@@ -35,7 +35,6 @@ use super::Request;
 use crate::GROUP_PREFIX;
 use crate::global_id;
 use crate::waits::PosixWait;
-use crate::wire::CANCELS_RECALLED;
 
 use answers::Answers;
 pub use answers::Matching;
@@ -93,7 +92,6 @@ pub struct Desk {
     /// By global id.
     spaces: BTreeMap<u32, Space>,
     next_ticket: u64,
-    protocol: Option<u16>,
     /// Whether this node may act for the cluster, as cmand said last.
     quorate: bool,
 }
@@ -108,15 +106,8 @@ impl Desk {
             matching,
             spaces: BTreeMap::new(),
             next_ticket: 0,
-            protocol: None,
             quorate: false,
         }
-    }
-
-    /// The daemons have agreed on this version of their protocol; no lockspace is joined before.
-    pub fn follow(&mut self, protocol: Option<u16>) {
-        self.protocol = protocol;
-        self.config.cancels_recalled = protocol >= Some(CANCELS_RECALLED);
     }
 
     /// Applies the settings that can change to present and future lockspaces.
@@ -323,7 +314,6 @@ impl Desk {
         let id = global_id(name);
         let mut said = Vec::new();
         if let Some(space) = self.spaces.get_mut(&id) {
-            space.core.follow(self.protocol);
             space.core.may_grant = self.quorate && !space.is_withdrawn;
             step(&mut space.core, &mut said);
         }

@@ -41,21 +41,16 @@ use super::wire::Event;
 use super::wire::Message;
 use crate::waits::PosixWait;
 
-/// An event, and whether a protocol before version 5 was active at its delivery.
-type Delivery = (Event, bool);
-
 /// This node's part in the POSIX locks of one lockspace.
 #[derive(Debug, Clone)]
 pub struct Plocks {
     config: Config,
-    transfer: Transfer<Delivery, Vec<Entry>>,
+    transfer: Transfer<Event, Vec<Entry>>,
     /// The state that all members keep.
     state: State,
     /// The locks of files that this node owns.
     private: Table,
     deadlocks: Deadlocks,
-    /// See [`Table::is_legacy`].
-    is_legacy: bool,
     /// Requests that are to be sent.
     outbox: Vec<Request>,
     /// Includes the outbox.
@@ -86,7 +81,6 @@ impl Plocks {
             state: State::default(),
             private: Table::default(),
             deadlocks: Deadlocks::default(),
-            is_legacy: true,
             outbox: Vec::new(),
             in_flight: InFlight::default(),
             streaks: Streaks::default(),
@@ -104,11 +98,6 @@ impl Plocks {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.transfer.is_known()
-    }
-
-    /// Sets the protocol version for the following views and messages.
-    pub fn follow(&mut self, protocol: Option<u16>) {
-        self.is_legacy = protocol < Some(crate::wire::BUSY_FILES);
     }
 
     /// A view of the lockspace's group.
@@ -278,7 +267,7 @@ impl Plocks {
         report::wait(&Asked { node, request }, table, file_owner, age_ms)
     }
 
-    fn take_turn(&mut self, now: Instant, turn: Turn<Delivery, Vec<Entry>>, fx: &mut Vec<Effect>) {
+    fn take_turn(&mut self, now: Instant, turn: Turn<Event, Vec<Entry>>, fx: &mut Vec<Effect>) {
         self.begin(now, turn.begin, fx);
         if let Some(as_of) = turn.offer {
             self.offer(as_of, fx);
@@ -309,13 +298,13 @@ impl Plocks {
     fn begin(
         &mut self,
         now: Instant,
-        begin: Option<Begin<Delivery, Vec<Entry>>>,
+        begin: Option<Begin<Event, Vec<Entry>>>,
         fx: &mut Vec<Effect>,
     ) {
         let (heard, adopted) = match begin {
             None => return,
             Some(Begin::Founded { heard }) => {
-                self.state = State::founded(heard.into_iter().map(|it| it.0).collect());
+                self.state = State::founded(heard);
                 (Vec::new(), false)
             }
             Some(Begin::Adopted { parts, heard }) => {
@@ -323,7 +312,6 @@ impl Plocks {
                 (heard, true)
             }
         };
-        self.state.cancels_recalled = self.config.cancels_recalled;
         for event in heard {
             self.apply(now, event, fx);
         }
@@ -335,7 +323,7 @@ impl Plocks {
 
     /// Takes something from the group's order.
     fn hear(&mut self, now: Instant, event: Event, weight: usize, fx: &mut Vec<Effect>) {
-        match self.transfer.hear((event, self.is_legacy), weight) {
+        match self.transfer.hear(event, weight) {
             Hearing::Apply(event) => self.apply(now, event, fx),
             Hearing::Kept | Hearing::Missed => {}
             Hearing::GaveUp { heard, .. } => {
@@ -345,8 +333,7 @@ impl Plocks {
         }
     }
 
-    fn apply(&mut self, now: Instant, (event, is_legacy): Delivery, fx: &mut Vec<Effect>) {
-        self.state.table.is_legacy = is_legacy;
+    fn apply(&mut self, now: Instant, event: Event, fx: &mut Vec<Effect>) {
         self.note(now, &event, fx);
         let mut outcomes = Vec::new();
         self.state.apply(event, &mut outcomes);

@@ -10,7 +10,6 @@ use super::Owner;
 use super::table::Asked;
 use super::table::Decided;
 use super::table::Table;
-use super::table::cycles;
 use super::wire::Entry;
 use super::wire::Event;
 
@@ -63,8 +62,6 @@ pub(crate) struct State {
     pub(crate) failed: BTreeMap<NodeId, u64>,
     /// Requests deferred until the failed nodes are fenced, because their locks are not known here.
     pub(crate) blind: Option<Vec<Asked>>,
-    /// See [`super::Config::cancels_recalled`].
-    pub(crate) cancels_recalled: bool,
 }
 
 impl State {
@@ -183,10 +180,7 @@ impl State {
                     *cache = Cache::Recalled { node, queue };
                 }
             }
-            Some(Cache::Recalled { queue, .. }) if self.cancels_recalled => {
-                put_off(queue, asked, out);
-            }
-            Some(Cache::Recalled { queue, .. }) => queue.push(asked),
+            Some(Cache::Recalled { queue, .. }) => put_off(queue, asked, out),
             None if may_own => {
                 let node = asked.node;
                 self.caches.insert(number, Cache::Owned { node });
@@ -199,8 +193,7 @@ impl State {
     /// Whether a file has no owner, and only a few locks and waiters, all of this node.
     pub(crate) fn may_own(&self, node: NodeId, number: u64) -> bool {
         let mut users = self.table.users(number).enumerate();
-        !self.table.is_legacy
-            && self.blind.is_none()
+        self.blind.is_none()
             && self.caches.get(&number).and_then(Cache::owner).is_none()
             && users.all(|(count, user)| user == node && count + 1 < OWN_LIMIT)
     }
@@ -251,14 +244,11 @@ impl State {
             self.take_lock(entry);
         }
         if is_last {
-            let mut decided = Vec::new();
-            cycles::refuse_cycles(&mut self.table, number, &mut decided);
             out.extend(
                 self.table
                     .waiting(number)
                     .map(|it| Outcome::Waits(it.owner())),
             );
-            out.extend(decided.into_iter().map(Outcome::Decided));
             self.share(number, out);
         }
     }

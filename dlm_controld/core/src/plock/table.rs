@@ -99,8 +99,6 @@ pub(crate) struct Decided {
 pub(crate) struct Table {
     locks: Locks,
     waiters: Waiters,
-    /// Whether a protocol before [`crate::wire::BUSY_FILES`] is active.
-    pub(crate) is_legacy: bool,
 }
 
 impl Table {
@@ -200,13 +198,11 @@ impl Table {
         let (owner, Request { number, range, .. }) = (asked.owner(), asked.request);
         match asked.request.operation {
             Operation::Lock { .. } if self.blockers(asked).next().is_none() => {
-                let freed = self.grant(asked, decided);
-                self.settle(number, freed, Some(owner), decided);
+                if let Some(freed) = self.grant(asked, decided) {
+                    self.wake(freed, decided);
+                }
             }
             Operation::Lock { wait: false, .. } => decided.push(asked.decide(Answer::Busy)),
-            Operation::Lock { .. } if cycles::is_refused(self, &asked) => {
-                decided.push(asked.decide(Answer::Deadlock));
-            }
             Operation::Lock { .. } => self.waiters.push(asked),
             Operation::Unlock { waiting } => {
                 let freed = self.locks.clear(number, owner, range);
@@ -217,7 +213,9 @@ impl Table {
                     }
                 }
                 decided.push(asked.decide(Answer::Done));
-                self.settle(number, freed, None, decided);
+                if let Some(freed) = freed {
+                    self.wake(freed, decided);
+                }
             }
             Operation::Get { .. } => {
                 let found = self.conflicts(asked).next();
@@ -253,28 +251,6 @@ impl Table {
         };
 
         self.locks.set(number, asked.owner(), held)
-    }
-
-    /// Follows a change of a file's locks. `holder` has just been granted one.
-    fn settle(
-        &mut self,
-        number: u64,
-        freed: Option<Extent>,
-        holder: Option<Owner>,
-        decided: &mut Vec<Decided>,
-    ) {
-        let before = decided.len();
-        if let Some(freed) = freed {
-            self.wake(freed, decided);
-        }
-        // A new holder completes a cycle only if another of its threads waits.
-        let mut holders = decided[before..]
-            .iter()
-            .map(|it| it.asked.owner())
-            .chain(holder);
-        if holders.any(|owner| self.is_waiting(owner)) {
-            cycles::refuse_cycles(self, number, decided);
-        }
     }
 
     fn wake(&mut self, freed: Extent, decided: &mut Vec<Decided>) {
@@ -315,7 +291,7 @@ impl Table {
             for owner in owners {
                 self.locks.clear(number, owner, Range::WHOLE);
             }
-            self.settle(number, Some(Extent::whole(number)), None, decided);
+            self.wake(Extent::whole(number), decided);
         }
     }
 

@@ -40,7 +40,7 @@ pub struct Config {
     pub devices: BTreeMap<NodeId, BTreeSet<u32>>,
     /// A node is silent for this long before cmand tells of a tie, milliseconds.
     pub detection_ms: u64,
-    /// In a tie with one of these, which uses as many lockspaces, wait longer: it goes first, and
+    /// In a tie with one of these, unless cmand prefers a node, wait longer: it goes first, and
     /// is spared.
     pub yields_to: BTreeSet<NodeId>,
     /// The times from which the turns in a tie follow.

@@ -4,7 +4,7 @@
 //! Such a method probably switches another machine, so it is not used against the same boot again.
 //! A push or an operator's request to fence the node allows it once more.
 //!
-//! This is not replicated state, because earlier releases lack it. The daemon that sees a
+//! This is not replicated state. The daemon that sees a
 //! refutation announces it, and all daemons repeat it when another one joins. Otherwise the machine
 //! behind the wrong plug would rejoin, become the fence master, and switch itself off.
 

@@ -3,7 +3,7 @@
 //!
 //! Any of them may have saved a victim that the others do not know, so the domain reports no state
 //! while it waits. It does fence its known victims. The wait is limited, because a member may never
-//! start its daemon, and a daemon of an earlier release that has nothing to add sends nothing.
+//! start its daemon.
 
 use std::collections::BTreeSet;
 use std::mem::take;

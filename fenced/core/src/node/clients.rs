@@ -11,8 +11,8 @@ use crate::domain::State;
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     subscribers: BTreeSet<u64>,
-    /// The reason for the fencing, and the client's number of lockspaces.
-    critical: BTreeMap<u64, (String, u32)>,
+    /// The clients whose end gets this node fenced, each with its reason.
+    critical: BTreeMap<u64, String>,
     /// The last published state, and whether unfencing was pending.
     published: (State, bool),
 }
@@ -23,7 +23,7 @@ impl Clients {
     }
 
     pub(super) fn critical_reason(&self) -> Option<&str> {
-        Some(&self.critical.values().next()?.0)
+        self.critical.values().next().map(String::as_str)
     }
 
     pub(super) fn subscribe(&mut self, cx: &mut Context, client: u64) {
@@ -31,26 +31,20 @@ impl Clients {
         cx.out.push(self.state_for(client));
     }
 
-    pub(super) fn set_critical(
-        &mut self,
-        cx: &mut Context,
-        client: u64,
-        new: Option<(String, u32)>,
-    ) {
-        self.critical.remove(&client);
-        self.critical.extend(new.map(|it| (client, it)));
-        let counts = self.critical.values().map(|(_, lockspaces)| *lockspaces);
-        cx.domain
-            .use_lockspaces(counts.fold(0, u32::saturating_add), &mut cx.effects);
+    pub(super) fn set_critical(&mut self, client: u64, reason: Option<String>) {
+        match reason {
+            Some(reason) => self.critical.insert(client, reason),
+            None => self.critical.remove(&client),
+        };
     }
 
     pub(super) fn reason_of(&self, client: u64) -> Option<String> {
-        Some(self.critical.get(&client)?.0.clone())
+        self.critical.get(&client).cloned()
     }
 
-    pub(super) fn remove(&mut self, cx: &mut Context, client: u64) {
+    pub(super) fn remove(&mut self, client: u64) {
         self.subscribers.remove(&client);
-        self.set_critical(cx, client, None);
+        self.critical.remove(&client);
     }
 
     pub(super) fn publish(&mut self, cx: &mut Context, awaits_unfencing: bool) {

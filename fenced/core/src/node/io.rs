@@ -31,7 +31,7 @@ pub struct Settings {
     pub domain: Config,
     /// The nodes that unfence themselves when they join.
     pub unfencing: BTreeMap<NodeId, Digest>,
-    /// `None` leaves shared storage unwatched, as in releases before 0.4.0.
+    /// `None` leaves shared storage unwatched.
     pub storage: Option<storage_core::Settings>,
 }
 
@@ -131,10 +131,7 @@ pub enum Request {
     /// Send this client the state from now on.
     Subscribe,
     /// With a reason, have this node fenced if the client disconnects.
-    FenceWhenGone {
-        reason: Option<String>,
-        lockspaces: u32,
-    },
+    FenceWhenGone { reason: Option<String> },
     /// Make a node a victim, in this boot or in any.
     Fence {
         node: NodeId,

@@ -107,7 +107,7 @@ impl Exclusion {
         for (id, lun) in luns {
             let entry = cx.peers.entry(self.victim, id);
             if entry.is_some_and(|entry| entry.claim.in_use) {
-                lun.check_in_set(cx, scheme)?;
+                lun.check_in_set(cx)?;
             }
         }
         check_any_lun(cx, luns)?;

@@ -211,10 +211,8 @@ impl Lun {
             || is_held
             || has_keys
             || self.peer_claims(cx).any(|claim| !claim.proposed);
-        let is_admitted = || match cx.scheme {
-            Some(scheme) => self.disk.listed.is_some() || self.is_readable_by_all(cx, scheme),
-            None => true,
-        };
+        let is_admitted =
+            || cx.scheme.is_none() || self.disk.listed.is_some() || self.is_readable_by_all(cx);
         self.is_in_set = is_watched && (was_admitted || is_admitted());
     }
 
@@ -236,17 +234,17 @@ impl Lun {
         scheme.has_derived_key(state) || is_known_otherwise && scheme.has_joined(state)
     }
 
-    fn is_readable_by_all(&self, cx: &Context, scheme: &Scheme) -> bool {
-        cx.is_sound() && self.is_readable(cx.now) && self.blind_member(cx, scheme).is_none()
+    fn is_readable_by_all(&self, cx: &Context) -> bool {
+        cx.is_sound() && self.is_readable(cx.now) && self.blind_member(cx).is_none()
     }
 
-    /// Another member that cannot read the LUN, and so could fence nobody from it. Release 0.3.0
-    /// sends no report, and leaves that to the stock agents.
-    fn blind_member(&self, cx: &Context, scheme: &Scheme) -> Option<NodeId> {
+    /// Another member that cannot read the LUN, and so could fence nobody from it. One that
+    /// has sent no report counts too.
+    fn blind_member(&self, cx: &Context) -> Option<NodeId> {
         cx.other_survivors()
             .find(|node| match cx.peers.report(*node) {
                 Some(report) => !report.get(&self.id).is_some_and(|entry| entry.has_read()),
-                None => scheme.is_native,
+                None => true,
             })
     }
 

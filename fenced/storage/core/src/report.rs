@@ -43,11 +43,10 @@ pub enum Kind {
 pub struct LunClaim {
     /// The node uses or lists the LUN, so all nodes are to read it.
     pub wanted: bool,
-    /// The LUN is not in the cluster's set, because a member has yet to read it. For release 0.4.0,
-    /// every LUN that it reports is in the set.
+    /// The LUN is not in the cluster's set, because a member has yet to read it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub proposed: bool,
-    /// The node has read the LUN, and that has not stalled since. Release 0.4.0 does not send this.
+    /// The node has read the LUN, and that has not stalled since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub readable: bool,
     /// The node may be writing to it.
@@ -59,7 +58,7 @@ pub struct LunClaim {
     /// The names by which the target knows the node.
     pub initiators: BTreeSet<String>,
     /// The unknown keys that are on none of the node's paths, each with the number of registrations
-    /// that it had when the node proved that. Release 0.4.0 neither sends nor relays this field.
+    /// that it had when the node proved that.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub disowned: Vec<(Key, usize)>,
 }

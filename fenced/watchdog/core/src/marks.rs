@@ -25,7 +25,7 @@ pub struct Sharing {
 
 impl Sharing {
     /// Compares the claims of all peers with their slots. A confirmed claim stays confirmed: a
-    /// 0.2.0 peer erases the evidence when it reboots, and the survivor still needs its lease.
+    /// slot lists only the last boots of a peer, and the survivor still needs its lease.
     pub fn update<'a>(
         &mut self,
         disk: usize,

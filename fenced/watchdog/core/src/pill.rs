@@ -41,8 +41,8 @@ impl Command {
         matches!(self, Self::Reset | Self::Off | Self::Crashdump)
     }
 
-    /// What a message means to the `reader`. A pill of sbd or of release 0.2.0 names no boot, and
-    /// is meant for the one `in_slot`.
+    /// What a message means to the `reader`. A pill of sbd names no boot, and is meant for the one
+    /// `in_slot`.
     #[must_use]
     pub fn meaning(self, named: Option<BootId>, in_slot: Option<BootId>, reader: BootId) -> Self {
         match named.or(in_slot) == Some(reader) {
@@ -118,8 +118,6 @@ impl Finding {
             Evidence::Present if self.intact && trace.mark <= mark.saturating_add(1) => {
                 Outcome::Held
             }
-            // Release 0.2.0 lists no ended boots, but this one has replaced the victim's.
-            Evidence::Missing if trace.mark == 0 && trace.boot != claim.boot => Outcome::Rebooted,
             Evidence::Present | Evidence::Missing => Outcome::Lost,
         }
     }
@@ -192,8 +190,8 @@ mod tests {
             (finding(None, true, boot, 50, &[]), Outcome::Lost),
             (finding(None, false, new, 7, &[boot]), Outcome::Rebooted),
             (finding(written, false, new, 7, &[boot]), Outcome::Rebooted),
-            // The slots of release 0.2.0.
-            (finding(written, false, new, 0, &[]), Outcome::Rebooted),
+            // Another boot proves nothing unless it lists the victim's as ended.
+            (finding(written, false, new, 0, &[]), Outcome::Lost),
             (finding(None, false, old, 0, &[]), Outcome::Lost),
         ] {
             let findings = [held.clone(), second];

@@ -27,11 +27,8 @@ pub const SOCKET: &str = "/run/cluster/fenced-watchdog.sock";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Checks the disks, starts the device and calls [`crate::Holder::arm`], with exactly the given
-    /// terms. They ignore the driver's worst case, so prefer [`Self::ArmDriver`].
-    Arm(Arm),
-    /// Like [`Self::Arm`], but adapts the timeout to the driver. Survivors must wait by the
-    /// [`Status::terms`] of the reply. A daemon without a [`Status::version`] refuses this request.
+    /// Checks the disks, starts the device and calls [`crate::Holder::arm`], with the timeout
+    /// adapted to the driver. Survivors must wait by the [`Status::terms`] of the reply.
     ArmDriver {
         /// The settings.
         arm: Arm,
@@ -50,7 +47,7 @@ pub enum Request {
         /// The incarnation that armed.
         incarnation: Incarnation,
     },
-    /// Calls [`crate::Holder::surrender`]. A daemon before 0.4.0 refuses this request.
+    /// Calls [`crate::Holder::surrender`].
     Surrender,
     /// Replaces the claims that the pill disks are compared with.
     Peers(Vec<Peer>),
@@ -93,7 +90,7 @@ pub struct Status {
     /// The armed device.
     #[serde(default)]
     pub driver: Option<Driver>,
-    /// The version of the daemon; none before 0.3.0.
+    /// The version of the daemon.
     #[serde(default)]
     pub version: Option<String>,
 }

@@ -170,7 +170,7 @@ pub struct Message {
     pub sender: String,
     /// Distinguishes a pill that stayed from one that was cleared and written again.
     pub id: Uuid,
-    /// The boot that is to obey. sbd and release 0.2.0 name none.
+    /// The boot that is to obey. sbd names none.
     pub boot: Option<BootId>,
 }
 

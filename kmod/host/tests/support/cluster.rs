@@ -525,7 +525,7 @@ impl Cluster {
         let packet = self.wire[&(from, to)].front().unwrap().clone();
         let mut message = Message::decode(&packet).expect("a message of ours");
         if to.is_multiple_of(2) {
-            // An older node does not recognize a guess.
+            // An in-tree node does not recognize a guess.
             message.asts |= dlm_core::lockcore::flags::AST_COMPLETION;
         }
         let shard = match message.route() {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A rolling upgrade from release 0.1.0, and the rollback of one node.
+//! A rolling upgrade from the last release, and the rollback of one node.
 //!
 //! The release's daemons, tools and module are built from git history. Each node is replaced while
 //! the other two write to a GFS2 and run a lock load. In the mixed cluster, one node of each
@@ -26,6 +26,7 @@ use crate::scenarios::lock_client::Client;
 use crate::scenarios::next_protocol::lock_all;
 use crate::scenarios::plock_client::PlockClient;
 use crate::scenarios::release::CURRENT;
+use crate::scenarios::release::RELEASED;
 use crate::scenarios::release::Version;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
@@ -37,7 +38,7 @@ use crate::stack::Stack;
 
 pub(in crate::scenarios) const UPGRADE: Scenario = Scenario {
     name: "upgrade",
-    about: "release 0.1.0 is upgraded node by node under GFS2 and lock load; one node rolls back",
+    about: "the last release is upgraded node by node under GFS2 and lock load; one node rolls back",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(800),
     expect: Expect::Success,
@@ -45,8 +46,6 @@ pub(in crate::scenarios) const UPGRADE: Scenario = Scenario {
 };
 
 const ALL: [u32; 3] = [1, 2, 3];
-
-const RELEASED: Version = Version("0.1.0");
 
 async fn run(ctx: Ctx) -> Result<()> {
     let cluster = ctx.boot(&RELEASED.spec(&ctx)?).await?;
@@ -77,9 +76,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     all.fail(3, CURRENT).await?;
     ctx.timed("n1", all.replace(1, CURRENT)).await?;
     all.fail(2, RELEASED).await?;
-    all.expect_lock_command("upgrade them").await?;
+    all.expect_token().await?;
     ctx.timed("n2", all.replace(2, CURRENT)).await?;
-    all.expect_lock_command("CONCLAVE_TOKEN=").await?;
     // The release now starts from state files that the current version wrote.
     ctx.timed("rollback", all.replace(1, RELEASED)).await?;
 
@@ -107,11 +105,10 @@ impl Upgrade<'_> {
         self.mounted.mount(id).await
     }
 
-    /// Tokens need a later release on all members.
-    async fn expect_lock_command(&self, words: &str) -> Result<()> {
+    async fn expect_token(&self) -> Result<()> {
         let script = "dlm_tool join apps; dlm_tool lock apps a env 2>&1; dlm_tool leave apps";
         let output = self.stack.node(3).sh(script).await?.ok()?.text();
-        ensure!(output.contains(words), "{words:?} is not in: {output}");
+        ensure!(output.contains("CONCLAVE_TOKEN="), "no token: {output}");
         Ok(())
     }
 

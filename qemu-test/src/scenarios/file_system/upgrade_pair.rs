@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A rolling upgrade from an earlier release of two nodes with groupd, a witness and a pill disk.
+//! A rolling upgrade from the last release, of two nodes with groupd, a witness and a pill disk.
 //!
 //! The release enrols the cluster and formats the disk. While the versions are mixed, each node
 //! breaks a tie with the witness and fences the other, which writes until its watchdog resets it.
@@ -21,6 +21,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::scenarios::late_write::Writers;
 use crate::scenarios::release::CURRENT;
+use crate::scenarios::release::RELEASED;
 use crate::scenarios::release::Version;
 use crate::scenarios::watchdog::TIMES;
 use crate::shared_fs::DISK;
@@ -37,33 +38,12 @@ use crate::stack::configure;
 use crate::stack::json;
 
 pub(in crate::scenarios) const UPGRADE_PAIR: Scenario = Scenario {
-    name: "upgrade-0.2.0",
-    about: "release 0.2.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
+    name: "upgrade-0.5.0",
+    about: "release 0.5.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(1200),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, Version("0.2.0"))),
-};
-
-pub(in crate::scenarios) const UPGRADE_0_3_0: Scenario = Scenario {
-    name: "upgrade-0.3.0",
-    about: "release 0.3.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
-    run: |ctx| Box::pin(run(ctx, Version("0.3.0"))),
-    ..UPGRADE_PAIR
-};
-
-pub(in crate::scenarios) const UPGRADE_0_4_0: Scenario = Scenario {
-    name: "upgrade-0.4.0",
-    about: "release 0.4.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
-    run: |ctx| Box::pin(run(ctx, Version("0.4.0"))),
-    ..UPGRADE_PAIR
-};
-
-pub(in crate::scenarios) const UPGRADE_0_5_0: Scenario = Scenario {
-    name: "upgrade-0.5.0",
-    about: "release 0.5.0 with groupd, a witness and a watchdog is upgraded; each version is fenced",
-    run: |ctx| Box::pin(run(ctx, Version("0.5.0"))),
-    ..UPGRADE_PAIR
+    run: |ctx| Box::pin(run(ctx)),
 };
 
 const BOTH: [u32; 2] = [1, 2];
@@ -84,28 +64,28 @@ enum Fault {
     PowerLoss,
 }
 
-async fn run(ctx: Ctx, released: Version) -> Result<()> {
+async fn run(ctx: Ctx) -> Result<()> {
     // With equal versions, both nodes would run the current software throughout.
-    ensure!(released != CURRENT, "raise the version in Cargo.toml");
+    ensure!(RELEASED != CURRENT, "raise the version in Cargo.toml");
     ctx.watchdog().allow(EXPIRY);
-    let spec = released.spec(&ctx)?.tolerant();
+    let spec = RELEASED.spec(&ctx)?.tolerant();
     let cluster = ctx
         .boot(&spec.with_shared_disk(4).with_shared_disk(4))
         .await?;
     let stack = Stack::new(&cluster, |_| Module::Ours).without_node(WITNESS);
-    let mut pair = ctx.timed("start", Pair::start(stack, released)).await?;
+    let mut pair = ctx.timed("start", Pair::start(stack)).await?;
 
     ctx.timed("n2", pair.replace(2, CURRENT)).await?;
     let new_victim = pair.fail(2, CURRENT, Fault::Partition);
     ctx.timed("new victim", new_victim).await?;
-    let dead_victim = pair.fail(1, released, Fault::PowerLoss);
+    let dead_victim = pair.fail(1, RELEASED, Fault::PowerLoss);
     ctx.timed("dead victim", dead_victim).await?;
     pair.upgrade_witness().await?;
-    let old_victim = pair.fail(1, released, Fault::Partition);
+    let old_victim = pair.fail(1, RELEASED, Fault::Partition);
     ctx.timed("old victim", old_victim).await?;
     ctx.timed("n1", pair.replace(1, CURRENT)).await?;
     // The release now starts on the state files and the disk that the current version has written.
-    ctx.timed("rollback", pair.replace(2, released)).await?;
+    ctx.timed("rollback", pair.replace(2, RELEASED)).await?;
 
     for id in BOTH {
         step(pair.stack.node(id), &format!("umount {MOUNT}")).await?;
@@ -127,15 +107,15 @@ struct Pair {
 
 impl Pair {
     /// Sets everything up with the tools of the release.
-    async fn start(stack: Stack, released: Version) -> Result<Self> {
+    async fn start(stack: Stack) -> Result<Self> {
         let (n1, third) = (stack.node(1).clone(), stack.node(WITNESS).clone());
-        released.install(&n1).await?;
+        RELEASED.install(&n1).await?;
         let create = format!("fence_tool disk create --json --msgwait 120 {PILLS} n1 n2");
         let uuid = &json(&n1, &create).await?["uuid"];
         let disks = format!("disks = [{{ path = {PILLS:?}, uuid = {uuid} }}]");
         let stack = stack.fenced_by_watchdog(&format!("{TIMES}{disks}\n"));
 
-        let witness = serve(&third, released).await?;
+        let witness = serve(&third, RELEASED).await?;
         let enrol = format!("witnessd --state {RECORDS} enrol conclave");
         let token = stack.tool(WITNESS, &enrol).await?.ok()?.text();
         configure(&n1, stack.config()).await?;
@@ -153,7 +133,7 @@ impl Pair {
             rounds: 0,
         };
         for id in BOTH {
-            pair.boot(id, released).await?;
+            pair.boot(id, RELEASED).await?;
         }
         // Any earlier, this would load the in-tree module.
         GFS2_TOOLS.make_on(&n1).await?;
@@ -263,7 +243,6 @@ impl Pair {
             Fault::Partition => victim.isolate(),
             Fault::PowerLoss => victim.power_off().await?,
         }
-        // A victim of release 0.2.0 names no driver, so the wait for it is the longest.
         writers.taken_over_within(2 * STEP_LIMIT).await?;
         let is_down = fault == Fault::PowerLoss || expiries(victim)? > before;
         ensure!(is_down, "n{id} lost its lock before its watchdog expired");

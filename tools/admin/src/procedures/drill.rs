@@ -204,7 +204,6 @@ fn expected_method(
 fn check_complete(cluster: &Cluster<'_>) -> Result<()> {
     let present = cluster.quorate()?.view.present();
     for machine in &cluster.machines {
-        machine.require_version(1)?;
         let name = machine.name();
         ensure!(
             present.contains(&machine.id),

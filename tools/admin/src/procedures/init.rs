@@ -413,7 +413,7 @@ impl<'a> Founders<'a> {
         if config.quorum.witness.is_some() && stored.quorum.witness.is_some() {
             config.quorum.witness.clone_from(&stored.quorum.witness);
         }
-        // Release 0.3.0 did not write this key.
+        // A stored file can lack this key.
         config.storage.timeout_s = stored.storage.timeout_s;
         let changes = config::changes(&config, stored).into_iter();
         changes.map(|change| change.what).collect()

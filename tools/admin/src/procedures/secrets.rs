@@ -66,7 +66,6 @@ pub fn run(session: Session<'_>, device: Option<&str>, text: &str) -> Result<Pro
     let machines = cluster.select_unless(&[], is_away)?;
     let mut plan = Plan::new(session);
     for machine in &machines {
-        machine.require_version(1)?;
         let what = format!("write {} on {}", file.path.display(), machine.name());
         let files = compare(session, machine, vec![file.clone()])?;
         plan.install(what, machine, files);

@@ -54,7 +54,9 @@ pub(super) struct Machine {
     pub(super) name: String,
     /// The last byte of its addresses.
     pub(super) byte: u8,
-    pub(super) version: u32,
+    pub(super) version: u16,
+    /// Its agent answers, but cannot create its lock file.
+    pub(super) cannot_lock: bool,
     pub(super) is_off: bool,
     pub(super) is_in_tree: bool,
     pub(super) boot: u32,
@@ -160,7 +162,6 @@ impl World {
 
     fn facts(&self, at: usize) -> Facts {
         let (machine, group) = (&self.machines[at], self.group(at));
-        let is_new = machine.version > 0;
         let cmand = machine.cmand.as_ref().map(|own| {
             let peer = |other: usize| Peer {
                 incarnation: self.machines[other].cmand.as_ref().map(|it| it.incarnation),
@@ -173,9 +174,9 @@ impl World {
                 failed_daemons: Vec::new(),
                 awaited: None,
                 text: own.file.text.clone(),
-                key: is_new.then(|| own.key.fingerprint()),
-                window: self.window.clone().filter(|_| is_new),
-                peers: is_new.then(|| group.iter().map(|(id, it)| (*id, peer(*it))).collect()),
+                key: own.key.fingerprint(),
+                window: self.window.clone(),
+                peers: group.iter().map(|(id, it)| (*id, peer(*it))).collect(),
             }
         });
         let unit = |it: Daemon| Unit {
@@ -195,12 +196,12 @@ impl World {
             key: machine.files.get(Path::new(KEY_FILE)).cloned(),
             proof: machine.files.get(Path::new(Proof::PATH)).cloned(),
             cmand,
-            answering: (machine.version > 1).then(|| {
+            answering: {
                 let names = machine.active.iter().cloned();
                 names
                     .filter(|it| machine.failing.is_none_or(|daemon| daemon.name() != it))
                     .collect()
-            }),
+            },
             lockspaces: machine.lockspaces.clone(),
             units: Daemon::ALL.map(unit).into(),
             state_error: machine.is_read_only.then(|| "it is read-only".into()),
@@ -322,7 +323,6 @@ impl World {
                 .contains("ip=dead");
             let answers = secrets.as_ref() == Some(&self.secrets) && !is_dead;
             report.turn_ms.insert(NodeId(node.id), 0);
-            report.can_fence.extend(answers.then_some(NodeId(node.id)));
             let method = Method {
                 name: "agent".into(),
                 kind: Some(FenceKind::Power),
@@ -331,9 +331,7 @@ impl World {
                 limit_ms: 30_000,
                 devices: [node.name.clone()].into(),
             };
-            report
-                .methods
-                .extend((self.machines[at].version > 0).then_some((NodeId(node.id), vec![method])));
+            report.methods.insert(NodeId(node.id), vec![method]);
             if !answers {
                 problems.error(
                     Check::FENCE_DEVICE_FAILING
@@ -370,14 +368,7 @@ impl World {
     pub(super) fn serve(&mut self, at: usize, request: &Request) -> Result<Value> {
         let machine = &mut self.machines[at];
         match request {
-            Request::Lock
-            | Request::Listen { .. }
-            | Request::TrySecrets { .. }
-            | Request::Fence { .. }
-                if machine.version == 0 =>
-            {
-                bail!("unknown request")
-            }
+            Request::Lock if machine.cannot_lock => bail!("No space left on device"),
             Request::Lock | Request::Listen { .. } => {}
             Request::Inspect => return Ok(json!(self.facts(at))),
             Request::Fetch(paths) => {
@@ -396,10 +387,7 @@ impl World {
                         .get(&file.path)
                         .is_none_or(|it| file.admits(it.bytes(), *may_replace))
                 };
-                ensure!(
-                    files.iter().all(admits) || machine.version == 0 && *may_replace,
-                    "other content"
-                );
+                ensure!(files.iter().all(admits), "other content");
                 machine
                     .files
                     .extend(files.iter().map(|it| (it.path.clone(), it.content.clone())));

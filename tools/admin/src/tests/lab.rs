@@ -39,7 +39,6 @@ use crate::procedures::remove;
 use crate::procedures::secrets;
 use crate::request::File;
 use crate::request::Request;
-use crate::request::VERSION;
 
 /// The machine that no name leads to. Machine `K` is called `nK`.
 pub(super) const COPY: usize = 0;
@@ -121,7 +120,7 @@ impl Lab {
         let machine = |byte| Machine {
             name: format!("n{byte}"),
             byte,
-            version: VERSION,
+            version: cmand_client::protocols::AGENT.max,
             ..Machine::default()
         };
         Self::of(World {

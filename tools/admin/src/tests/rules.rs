@@ -281,47 +281,21 @@ fn a_drill_proves_only_the_calls_that_reset_the_right_node() {
 }
 
 #[test]
-fn nodes_of_release_0_3_0_take_part() {
+fn an_agent_below_the_minimum_version_is_refused_with_the_upgrade_step() {
     let lab = Lab::running(3, "");
-    (2..=4).for_each(|it| lab.machine(it).version = 0);
-    for line in [
-        "verify",
-        "add n4",
-        "restart",
-        "edit 180 190",
-        "remove n2",
-        "stop",
-        "edit 190 200",
-        "start",
-    ] {
-        lab.ok(1, line);
+    (2..=4).for_each(|id| lab.machine(id).version = 1);
+    for line in ["verify", "add n4", "restart", "stop"] {
+        lab.refuses(1, line, "upgrade it to 0.5.0 first");
     }
-    lab.refuses(1, "secrets password=one", "finish the upgrade");
-    lab.refuses(1, "edit ring1 #", "between n3 and n4");
 }
 
 #[test]
-fn release_0_3_0_does_not_judge_the_default_lease_of_others() {
-    let outdated = |names: &str| {
-        format!(
-            "WATCHDOG_DEGRADED: a change of [watchdog] is not yet in effect on {names}, so \
-             fencing may fail: restart the daemons there, one node at a time"
-        )
-    };
-    let unarmed = "cannot fence n3 with device /dev/watchdog: n3 is not known to have armed its \
-                   watchdog with the configured settings; see `cman_tool status`";
-    let lab = Lab::running(3, "--watchdog --witness w=10.0.9.9");
-    lab.machine(1).version = 0;
-    lab.machine(1).errors = vec![outdated("n3"), unarmed.to_owned()];
-    lab.ok(3, "verify");
-
-    lab.machine(3).errors = vec![outdated("n3")];
-    lab.refuses(3, "verify", "n3: WATCHDOG_DEGRADED");
-
-    // Without a witness, the releases have the same default.
-    let lab = Lab::running(3, "--watchdog");
-    lab.machine(1).errors = vec![unarmed.to_owned()];
-    lab.refuses(3, "verify", "not known to have armed");
+fn no_command_continues_without_the_lock_of_a_reachable_machine() {
+    let lab = Lab::running(3, "");
+    lab.machine(2).cannot_lock = true;
+    for line in ["edit 180 190", "restart", "remove n3", "stop"] {
+        lab.refuses(1, line, "No space left on device");
+    }
 }
 
 #[test]

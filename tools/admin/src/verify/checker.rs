@@ -9,7 +9,6 @@ use cluster_cli::Failure;
 use cluster_observe::health::Check;
 use cluster_observe::health::Finding;
 use cluster_observe::health::Subject;
-use cluster_observe::health::blames_other_watchdogs;
 use cluster_rt::daemons::Daemon;
 use cmand_client::NodeId;
 use serde::de::DeserializeOwned;
@@ -22,7 +21,6 @@ use crate::facts::Facts;
 use crate::machine::Machine;
 use crate::machine::ids;
 use crate::pushes::Step;
-use crate::report::FenceKind;
 use crate::report::NetworkFaults;
 use crate::report::NodeProblem;
 use crate::report::Report;
@@ -62,10 +60,8 @@ impl<'a> Checker<'a> {
         let operator = self.cluster.session.operator;
         for group in groups(&self.problems) {
             operator.tell(&format!("{}: {}", group.label(), group.text()));
-            if let Some(advice) = group.advice()
-                && group.finding.remedy != group.finding.check.remedy
-            {
-                operator.tell(&advice);
+            if group.finding.remedy != group.finding.check.remedy {
+                operator.tell(&group.advice());
             }
         }
     }
@@ -205,24 +201,13 @@ impl<'a> Checker<'a> {
         let subject = Some(Subject::Node(new.name().to_owned()));
         for member in cluster.those(|other| other.id != new.id && cluster.runs_cmand(other)) {
             let mut found = self.check_node(member, false);
-            if !self.may_fail_unnamed(member, new) {
-                found.retain(|problem| {
-                    problem.finding.check == Check::FENCE_DEVICE_FAILING
-                        && problem.finding.subject == subject
-                });
-            }
+            found.retain(|problem| {
+                problem.finding.check == Check::FENCE_DEVICE_FAILING
+                    && problem.finding.subject == subject
+            });
             self.problems.extend(found);
         }
         Ok(())
-    }
-
-    /// Whether a member of version 0 cannot fence a node. Its findings have no subject, so any of
-    /// them may be the cause.
-    fn may_fail_unnamed(&self, member: &Machine, target: &Machine) -> bool {
-        let has_devices = !self.cluster.node(target).fence.is_empty();
-        self.reports.get(&member.id).is_some_and(|report| {
-            has_devices && report.methods.is_empty() && !report.can_fence.contains(&target.id)
-        })
     }
 
     fn check_dlm_ports_of(&mut self, new: &Machine) -> Result<()> {
@@ -231,14 +216,11 @@ impl<'a> Checker<'a> {
             return Ok(());
         }
         self.tell("check the network");
-        let mut listener = None;
-        if facts.version >= 1 {
-            let text = self.cluster.text.clone();
-            let machines = self.cluster.session.machines;
-            listener = Some(machines.hold(&new.host, &Request::Listen { text })?);
-        }
+        let text = self.cluster.text.clone();
+        let machines = self.cluster.session.machines;
+        let _listener = machines.hold(&new.host, &Request::Listen { text })?;
         let all = self.those(|facts| facts.has(Daemon::DlmControld));
-        self.test_dlm_ports(&all, &[new], listener.is_some());
+        self.test_dlm_ports(&all, &[new], true);
         self.test_dlm_ports(&[new], &self.those(has_idle_dlm), false);
         Ok(())
     }
@@ -258,41 +240,11 @@ impl<'a> Checker<'a> {
         let Some(mut report) = self.call::<Report>(machine, &request) else {
             return Vec::new();
         };
-        self.excuse_default_leases(&mut report);
         let found = std::mem::take(&mut report.problems);
         self.broken_links.append(&mut report.broken_links);
         self.check_initiators(machine, &report);
         self.reports.insert(machine.id, report);
         found
-    }
-
-    /// Drops a node's complaints about the watchdog settings of others, if the releases differ in
-    /// the default lease.
-    ///
-    /// The daemons of 0.3.0 expect their own default, and so complain of each upgraded node. No
-    /// real problem is lost: in every release, a node with outdated settings also reports itself.
-    fn excuse_default_leases(&self, report: &mut Report) {
-        let config = &self.cluster.config;
-        let watchdog = config.watchdog.as_ref();
-        if watchdog.is_none_or(|watchdog| watchdog.former_lease_ms.is_none()) {
-            return;
-        }
-        let problems = &mut report.problems;
-        problems.retain(|problem| !blames_other_watchdogs(&problem.node, &problem.finding.message));
-        for target in &config.nodes {
-            let complaint = format!(": {} is not known to have armed its watchdog", target.name);
-            let count = problems.len();
-            problems.retain(|problem| !problem.finding.message.contains(&complaint));
-            if problems.len() == count {
-                continue;
-            }
-            let methods = report.methods.get_mut(&NodeId(target.id));
-            for method in methods.into_iter().flatten() {
-                if method.kind == Some(FenceKind::Watchdog) {
-                    method.answers = Some(true);
-                }
-            }
-        }
     }
 
     /// A target takes two nodes with one initiator name for the same node.

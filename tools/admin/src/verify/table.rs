@@ -226,16 +226,7 @@ impl Table<'_> {
     /// What is known about the method at this position; `None` if it fails from all other nodes.
     fn evidence(&self, node: &Node, place: usize, method: &Method) -> Option<Evidence> {
         let id = NodeId(node.id);
-        let answer_to = |other: NodeId| {
-            let report = &self.reports[&other];
-            match report.methods.get(&id) {
-                Some(methods) => methods.get(place)?.answers,
-                // Version 0 reports only whether any method works.
-                None => {
-                    Some(method.kind == Some(FenceKind::Watchdog) || report.can_fence.contains(&id))
-                }
-            }
-        };
+        let answer_to = |other: NodeId| self.reports[&other].methods.get(&id)?.get(place)?.answers;
         let others = self.members().into_iter().filter(|other| *other != id);
         let answers = Vec::from_iter(others.map(answer_to));
         if answers.iter().all(|answer| *answer == Some(false)) {

@@ -83,10 +83,8 @@ impl Group<'_> {
     }
 
     /// The remedy, and where it applies if that may not be here.
-    pub(crate) fn advice(&self) -> Option<String> {
-        let remedy = &self.finding.remedy;
-        // Release 0.3.0 sends none.
-        (!remedy.is_empty()).then(|| format!("  Next: {}", one_line(remedy)))
+    pub(crate) fn advice(&self) -> String {
+        format!("  Next: {}", one_line(&self.finding.remedy))
     }
 }
 
@@ -104,9 +102,7 @@ impl Verification {
             };
             out.paint(colour, group.label())?;
             writeln!(out, ": {}", group.text())?;
-            if let Some(advice) = group.advice() {
-                writeln!(out, "{advice}")?;
-            }
+            writeln!(out, "{}", group.advice())?;
         }
         if !groups.is_empty() {
             writeln!(out)?;

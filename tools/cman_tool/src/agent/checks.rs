@@ -11,8 +11,6 @@ use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
 use cluster_admin::pushes::Step;
-use cluster_admin::report::FenceKind;
-use cluster_admin::report::Method;
 use cluster_admin::report::NodeProblem;
 use cluster_admin::report::Problems;
 use cluster_admin::report::Report;
@@ -75,6 +73,9 @@ pub(super) fn check(
     let active = crate::expected::present(options).and_then(|text| crate::push::parse(&text));
     let is_active = active.is_ok_and(|active| config::changes(&active, &config).is_empty());
     check_files(&config, text, own, &mut problems)?;
+    if let Some(warning) = crate::check::timing::warning(&config) {
+        problems.warning(warning);
+    }
     report.watchdog_wait_ms = check_watchdog(&config, own, &mut problems);
     let fencing = Fencing::new(options, &config, is_active)?;
     if let Some(scheme) = fencing.plan.scheme(&config.cluster.name, NodeId(own.id)) {
@@ -85,9 +86,6 @@ pub(super) fn check(
         for target in config.nodes.iter().filter(|node| node.id != own.id) {
             let id = NodeId(target.id);
             let methods = fencing.test(target, running.contains(&id), &mut problems);
-            if methods.iter().any(is_working_device) {
-                report.can_fence.push(id);
-            }
             report.methods.insert(id, methods);
             report.turn_ms.insert(id, fencing.turn_ms(own, target));
         }
@@ -114,11 +112,6 @@ pub(super) fn check(
     }
     report.problems = problems.into_vec();
     Ok(report)
-}
-
-fn is_working_device(method: &Method) -> bool {
-    let has_device = matches!(method.kind, Some(FenceKind::Power | FenceKind::Fabric));
-    has_device && method.answers == Some(true)
 }
 
 /// The links whose interface the route to the witness does not use.

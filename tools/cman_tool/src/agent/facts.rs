@@ -13,7 +13,6 @@ use cluster_admin::facts::Facts;
 use cluster_admin::facts::Peer;
 use cluster_admin::facts::Running;
 use cluster_admin::request::Content;
-use cluster_admin::request::VERSION;
 use cluster_observe::Cause;
 use cluster_observe::Setup;
 use cluster_observe::Snapshot;
@@ -22,8 +21,6 @@ use cluster_rt::daemons::Daemon;
 use cmand_client::Link;
 use cmand_client::LinkState;
 use cmand_client::Node;
-use cmand_client::Reply;
-use cmand_client::Request;
 use cmand_config as config;
 use fence_device::Proof;
 use nix::unistd::AccessFlags;
@@ -44,7 +41,7 @@ pub(super) fn gather(options: &Options) -> Result<Facts> {
     let lockspaces = std::fs::read_dir("/sys/kernel/dlm").into_iter().flatten();
     let lockspaces = lockspaces.flatten().map(|entry| entry.file_name());
     Ok(Facts {
-        version: VERSION,
+        version: cmand_client::protocols::AGENT.max,
         boot: std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok(),
         proof: read(Proof::PATH.as_ref())?.map(Content::new),
         is_migrated: Setup::of_machine() == Setup::UnderCorosync,
@@ -55,7 +52,7 @@ pub(super) fn gather(options: &Options) -> Result<Facts> {
         key: read(&key_file)?.map(Content::new),
         file,
         cmand,
-        answering: Some(answering(options)),
+        answering: answering(options),
         lockspaces: lockspaces.map(|name| name.display().to_string()).collect(),
         stores: crate::groups::count_stores(options),
         units: units::list(),
@@ -122,15 +119,11 @@ pub(crate) fn running(options: &Options) -> Result<Option<Running>> {
     let unreachable = members.iter().find(|node| !node.heard);
     let awaited = unreachable.filter(|_| status.maintenance.is_some());
     let reachable = nodes.iter().filter(|node| node.heard);
-    // Release 0.1.0 does not have this request.
-    let failed_daemons = match cmand::ask(options, &Request::Health) {
-        Ok(Reply::Health(health)) => health.failed_daemons,
-        Ok(_) | Err(_) => Vec::new(),
-    };
+    let failed_daemons = cmand::health(options)?.failed_daemons;
     Ok(Some(Running {
-        key: Some(status.key),
+        key: status.key,
         window: status.maintenance,
-        peers: Some(reachable.map(|node| (node.node, peer(node))).collect()),
+        peers: reachable.map(|node| (node.node, peer(node))).collect(),
         is_quorate: status.quorate,
         reason: status.reason,
         awaited: awaited.map(|node| node.name.clone()),

@@ -65,13 +65,10 @@ pub(super) fn couplings(own: &Node) -> Vec<Coupling> {
     couplings
 }
 
-/// The machine's addresses, the oldest first. A caller of release 0.3.0 takes the first that fits.
+/// The machine's addresses, without loopback and link-local ones.
 pub(super) fn addresses() -> Result<Vec<Address>> {
-    let all = getifaddrs()?.filter_map(|interface| address(&interface));
-    let (mut addresses, ipv6): (Vec<_>, Vec<_>) = all.partition(|address| address.ip.is_ipv4());
-    // Linux lists the newest IPv6 address first.
-    addresses.extend(ipv6.into_iter().rev());
-    Ok(addresses)
+    let addresses = getifaddrs()?.filter_map(|interface| address(&interface));
+    Ok(addresses.collect())
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What corosync's files were when they last agreed with the running cluster. Only such a file may
 //! be updated.
-//!
-//! Release 0.3.0 recorded no times, and later releases record one with each digest. A digest
-//! without a time is therefore *inherited*: its file has not been in effect since the upgrade.
+
+pub(super) mod inherited;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -11,26 +10,16 @@ use std::path::Path;
 use anyhow::Context;
 use anyhow::Result;
 use cluster_rt::files;
-use cmand_config::Config;
 use cmand_config::Layout;
 use cmand_config::corosync::digest;
 
 use super::render;
-
-/// The end of an error about a file for which [`Record::needs_vote`] holds.
-pub(super) const NEEDS_VOTE: &str = "the file has not been in effect since the upgrade from \
-    release 0.3.0, so only a safe change by a quorate cluster can apply it. To discard its edits, \
-    run `cman_tool corosync restore`. To apply them anyway, stop all nodes, and run `cman_tool \
-    corosync adopt` on each";
 
 /// How many keys are remembered.
 const KEY_LIMIT: usize = 100;
 
 /// Replaces the digest of `corosync.conf` when a start has taken that file.
 const TAKEN: &str = "edited";
-
-/// Replaces [`TAKEN`] in a record of release 0.3.0, and counts as an inherited digest.
-const INHERITED: &str = "inherited";
 
 /// The file has one line `NAME VALUE` for each entry. Of several, the last one is current.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -74,14 +63,7 @@ impl Record {
             .map(|(name, value)| Entry::new(name, value.to_owned()))
             .collect();
         let mut record = Self { entries };
-        // Release 0.3.0 wrote `TAKEN` too, but beside a key and without a layout. The key may get
-        // its time first, so the origin has to be kept in the other line.
-        let is_new_configuration_of_0_3_0 = record.get("conf") == Some(TAKEN)
-            && record.get("layout").is_none()
-            && record.has_inherited_key();
-        if is_new_configuration_of_0_3_0 {
-            record.set("conf", INHERITED.to_owned());
-        }
+        record.mark_inherited_conf();
         record
     }
 
@@ -117,29 +99,12 @@ impl Record {
         self.entries.is_empty()
     }
 
-    /// Whether `corosync.conf` may have an edit that release 0.3.0 has refused or never judged.
-    fn has_inherited_conf(&self) -> bool {
-        self.get("conf").is_some_and(|conf| conf != TAKEN) && self.get("conf-time").is_none()
-    }
-
-    /// Whether only a vote of the members may apply `corosync.conf`. A configuration of version 0
-    /// has never had members, and release 0.3.0 too replaced it at each start.
-    pub(super) fn needs_vote(&self, config: &Config) -> bool {
-        self.has_inherited_conf() && config.cluster.config_version > 0
-    }
-
-    /// Whether `authkey` has not been in effect since release 0.3.0.
-    pub(super) fn has_inherited_key(&self) -> bool {
-        self.has_key() && self.get("key-time").is_none()
-    }
-
     pub(super) fn has_edited_conf(&self, path: &Path, bytes: &[u8]) -> bool {
         self.differs("conf", &digest(bytes)) || self.differs("conf-time", &change_time(path))
     }
 
     /// Whether the configuration has changed to this layout, and the file has not. If neither has,
-    /// a file that differs has a host name with a new address, or relies on a default of corosync
-    /// that release 0.3.0 ignored.
+    /// a file that differs has a host name with a new address, or is [`inherited`].
     pub(super) fn is_outdated(&self, path: &Path, bytes: &[u8], layout: &Layout) -> bool {
         !self.has_edited_conf(path, bytes) && self.get("layout") != Some(&layout_digest(layout))
     }
@@ -214,28 +179,6 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_release_0_3_0_leaves_an_inherited_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("record");
-        for (text, is_inherited) in [
-            ("conf 1\nlayout 2\nkey 3\n", true),
-            ("conf edited\nkey 3\n", true),
-            ("", false),
-            ("conf edited\n", false),
-            ("conf edited\nkey 3\nkey-time 4\n", false),
-            ("conf edited\nlayout 2\nkey 3\n", false),
-            ("conf 1\nlayout 2\nkey 3\nconf-time 4\n", false),
-        ] {
-            std::fs::write(&path, text).unwrap();
-            let mut record = Record::load(&path);
-            record.replace_key(&path, b"key");
-            record.store(&path).unwrap();
-            let stored = Record::load(&path);
-            assert_eq!(stored.has_inherited_conf(), is_inherited, "{text}");
-        }
-    }
 
     #[test]
     fn only_a_change_of_the_configuration_outdates_a_file() {

@@ -22,12 +22,11 @@ use cmand_config::Layout;
 use cmand_config::Node;
 use cmand_config::corosync::is_unconfirmed;
 use cmand_config::corosync::layout_stamp;
-use cmand_config::corosync::stamp;
 
 use super::hazards;
 use super::local::Local;
 use super::local::Reading;
-use super::record::NEEDS_VOTE;
+use super::record::inherited::NEEDS_VOTE;
 use super::start::with_layout;
 use crate::cmand::ask;
 use crate::cmand::execute;
@@ -41,9 +40,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 const EVICTION: u32 = 3;
 
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// cmand's first protocol whose release reads `token` as corosync does, and knows `layout_stamp`.
-const COROSYNC_DEFAULTS: u16 = 5;
 
 /// Why a change cannot be made yet.
 #[derive(Debug, thiserror::Error)]
@@ -62,19 +58,11 @@ enum Wait {
     Quorum(String),
     #[error("this node is inquorate; {NEEDS_VOTE}")]
     Vote,
-    #[error(
-        "a member runs release 0.3.0, whose timeout is shorter than corosync's; the file's timeout \
-         takes effect when all nodes are upgraded"
-    )]
-    Upgrade,
 }
 
 /// Whether the members have not judged the change.
 pub(super) fn is_premature(error: &anyhow::Error) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(Wait::Quorum(_) | Wait::Vote | Wait::Upgrade)
-    ) || is_busy(error)
+    matches!(error.downcast_ref(), Some(Wait::Quorum(_) | Wait::Vote)) || is_busy(error)
 }
 
 /// What a step is based on.
@@ -177,7 +165,7 @@ impl<'a> Reload<'a> {
             self.exclude_dropped(&conf.proposal.layout)
                 .with_context(in_file)?;
         }
-        // The timeout goes last, because an earlier release, a watchdog or sbd can hold it up.
+        // The timeout goes last, because a watchdog or sbd can hold it up.
         let wanted = Layout {
             detection_ms: layout.detection_ms,
             ..conf.proposal.layout.clone()
@@ -210,10 +198,6 @@ impl<'a> Reload<'a> {
         } else if let Some(obstacle) = timeout_obstacle {
             return Err(anyhow!(obstacle).context(in_file()));
         } else if conf.proposal.layout != layout {
-            ensure!(
-                self.status.protocol >= COROSYNC_DEFAULTS,
-                anyhow!(Wait::Upgrade).context(in_file())
-            );
             self.push_step(&reading, &conf.proposal.layout)
                 .with_context(in_file)?;
         } else if is_unconfirmed(config) {
@@ -303,13 +287,7 @@ impl<'a> Reload<'a> {
             self.check_quorums_intersect(first)?;
         }
         let mut edit = Edit::of(&first.text).map_err(anyhow::Error::msg)?;
-        let new = &first.config;
-        let stamp = if self.status.protocol >= COROSYNC_DEFAULTS {
-            layout_stamp(new, &reading.conf.bytes)
-        } else {
-            stamp(new.cluster.config_version, &reading.conf.bytes)
-        };
-        edit.set_stamp(&stamp);
+        edit.set_stamp(&layout_stamp(&first.config, &reading.conf.bytes));
         let text = edit.same_version();
         execute(self.options, &Request::PushConfig { text })
     }

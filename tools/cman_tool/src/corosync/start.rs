@@ -5,8 +5,7 @@
 //! two partitions quorum. For any other edit it fails, unless the node has already run without that
 //! edit: a power failure must not keep a running cluster down.
 //!
-//! Neither takes a `corosync.conf` that is inherited from release 0.3.0, because that release kept
-//! running with a file that it had refused.
+//! Neither takes an [inherited](super::record::inherited) `corosync.conf`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -39,8 +38,8 @@ use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
 use super::peers;
-use super::record::NEEDS_VOTE;
 use super::record::Record;
+use super::record::inherited::NEEDS_VOTE;
 use crate::options::Options;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
@@ -125,12 +124,10 @@ impl Start {
             && cib.parent().and_then(modified) > modified(&self.local.record_path())
     }
 
-    /// Keeps the cluster key where release 0.3.0 did: if `authkey` has a retired or outdated key.
+    /// Keeps the cluster key if `authkey` has a retired or outdated one.
     fn ignore_stale_inherited_key(&mut self) {
         let path = self.local.key_path(&self.conf);
-        let is_stale =
-            !self.record.has_edited_key(&path, &self.key) || self.record.has_retired(&self.key);
-        if self.record.has_inherited_key() && is_stale {
+        if self.record.is_stale_inherited_key(&path, &self.key) {
             self.key = self.stored_key();
         }
     }

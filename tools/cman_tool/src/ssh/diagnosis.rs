@@ -42,8 +42,6 @@ fn remedy(said: &str, login: &str, is_under_sudo: bool) -> String {
         "install Conclave's packages there".to_owned()
     } else if has("sudo: ") {
         "log in as root, or allow sudo without a password".to_owned()
-    } else if has("unrecognized subcommand") {
-        "install the same release on all nodes".to_owned()
     } else {
         format!("check that the machine is on, and that `ssh {login}` works")
     }

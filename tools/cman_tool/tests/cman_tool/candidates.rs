@@ -59,6 +59,8 @@ async fn judge(dir: &Path, active: &str, file: &str) -> ([i32; 3], String) {
                 Reply::Config(active.to_owned())
             } else if matches!(request, Request::PushConfig { .. }) {
                 Reply::Done
+            } else if matches!(request, Request::Health) {
+                Reply::Health(Box::default())
             } else if matches!(request, Request::Nodes) {
                 Reply::Nodes(Vec::new())
             } else {

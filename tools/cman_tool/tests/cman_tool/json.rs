@@ -28,6 +28,7 @@ fn reply(request: Request) -> serde_json::Result<Reply> {
             "../../fixtures/nodes.json"
         ))?),
         Request::Config => Reply::Config(FILE.to_owned()),
+        Request::Health => Reply::Health(Box::default()),
         Request::PushConfig { .. } => Reply::Done,
         Request::AcceptConfig => Reply::Accepted(vec!["n2".to_owned()]),
         Request::Dump => Reply::Dump("view: view=1\nview: view=2\n".to_owned()),

@@ -15,7 +15,7 @@ use crate::Result;
 /// Lists the groups of all services, from the groupd whose socket is in `directory`.
 ///
 /// # Errors
-/// Those of a join. groupd 0.2.0 answers with [`Protocol`](super::GroupError::Protocol).
+/// Those of a join.
 pub fn list_in(directory: &Path, timeout: Option<Duration>) -> Result<Vec<Summary>> {
     complete(Connection::list(
         directory.join(SOCKET),

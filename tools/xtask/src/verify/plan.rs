@@ -21,6 +21,7 @@ use super::sources::Sources;
 use crate::build;
 use crate::changes::Changes;
 use crate::paths::Layout;
+use crate::released;
 use crate::run;
 use crate::setup;
 
@@ -286,16 +287,16 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Every fourth seed starts with an upgrade from release 0.3.0.
+    /// Every fourth seed starts with an upgrade from the last release.
     fn differential(&mut self) -> Result<()> {
         let sources = self.sources.of_programs(&["differential"])?;
-        let (programs, release) = (self.builds.programs(), self.builds.extra("release-0.3.0"));
+        let (programs, release) = (self.builds.programs(), self.builds.extra(released::NAME));
         for seed in 1..=if self.tier == Tier::Full { 4 } else { 100 } {
             let name = format!("differential:{seed}");
             let command = format!("task program release differential -- --seed={seed}");
             let job = match seed % 4 {
                 0 => {
-                    let option = "--upgrade-from=target/setup/release-0.3.0/bin";
+                    let option = format!("--upgrade-from=target/setup/{}/bin", released::NAME);
                     Job::new(name, format!("{command} {option}")).after(&release)
                 }
                 _ => Job::new(name, command),

@@ -168,7 +168,7 @@ impl Cluster {
                 sync_ms: 0,
                 writes: VecDeque::new(),
                 write_error: None,
-                protocol: crate::PROTOCOL,
+                protocol: cmand_view::protocols::CMAND.max,
                 lease: None,
                 clock_us: None,
             };

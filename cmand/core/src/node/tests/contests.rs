@@ -6,12 +6,8 @@ use crate::NodeId;
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
 
-/// A stable cluster in which the `earlier` nodes have protocol 2.
-fn stable(seed: u64, count: u32, earlier: &[u32]) -> Cluster {
+fn stable(seed: u64, count: u32) -> Cluster {
     let mut cluster = Cluster::new(seed, count);
-    for node in earlier {
-        cluster.nodes.get_mut(&NodeId(*node)).unwrap().protocol = 2;
-    }
     cluster.start_all();
     cluster.run_until(5000, Cluster::is_whole).unwrap();
     let phase = cluster.random.below(DETECTION_MS);
@@ -42,7 +38,7 @@ fn a_node_with_two_failed_links_goes_alone_whatever_its_id() {
             pairs.filter(|(bad, a, b)| bad != a && bad != b)
         });
         for (seed, (bad, a, b)) in (0..).zip(triples) {
-            let mut cluster = stable(seed, count, &[]);
+            let mut cluster = stable(seed, count);
             // Deaf or mute, and the second link may fail almost a detection time after the first.
             let direction = |other| [(other, bad), (bad, other)][seed as usize % 2];
             cut(&mut cluster, &[direction(a)]);
@@ -58,7 +54,7 @@ fn a_node_with_two_failed_links_goes_alone_whatever_its_id() {
 fn a_node_that_loses_packets_with_all_peers_never_costs_a_healthy_one() {
     for seed in 0..36 {
         let (count, percent) = (3 + seed as u32 % 3, [70, 80, 90][seed as usize / 3 % 3]);
-        let mut cluster = stable(seed, count, &[]);
+        let mut cluster = stable(seed, count);
         for other in (2..=count).map(NodeId) {
             let direction = [(other, NodeId(1)), (NodeId(1), other)][seed as usize % 2];
             cluster.lossy_to.insert(direction, percent);
@@ -71,7 +67,7 @@ fn a_node_that_loses_packets_with_all_peers_never_costs_a_healthy_one() {
 
 #[test]
 fn a_single_failed_link_costs_its_higher_end_unless_it_recovers() {
-    let mut cluster = stable(1, 3, &[]);
+    let mut cluster = stable(1, 3);
     cut(&mut cluster, &[(1, 2), (2, 1)]);
     cluster.run(DETECTION_MS * 3 / 2);
     cluster.cut.clear();
@@ -84,7 +80,7 @@ fn a_single_failed_link_costs_its_higher_end_unless_it_recovers() {
 
 #[test]
 fn a_view_is_proposed_when_its_lowest_member_expects_a_better_one() {
-    let mut cluster = stable(1, 5, &[]);
+    let mut cluster = stable(1, 5);
     // n1 cannot know that n3 and n5 do not reach each other.
     cut(&mut cluster, &[(3, 1), (5, 1), (3, 5)]);
     cluster.run(4 * DETECTION_MS);
@@ -92,20 +88,10 @@ fn a_view_is_proposed_when_its_lowest_member_expects_a_better_one() {
 }
 
 #[test]
-fn with_any_member_of_an_earlier_release_all_follow_its_rule() {
-    for earlier in 1..=5 {
-        let mut cluster = stable(1, 5, &[earlier]);
-        cut(&mut cluster, &[(3, 1), (5, 1)]);
-        cluster.run(3 * DETECTION_MS);
-        assert_eq!(evicted(&cluster), [3, 5], "n{earlier}");
-    }
-}
-
-#[test]
 fn random_failed_links_leave_a_largest_connected_majority() {
     for seed in 0..30 {
         let count = 4 + seed as u32 % 3;
-        let mut cluster = stable(seed, count, &[]);
+        let mut cluster = stable(seed, count);
         let mut draw = || 1 + cluster.random.below(count.into()) as u32;
         let links: Vec<(u32, u32)> = (0..1 + seed % 5).map(|_| (draw(), draw())).collect();
         cut(&mut cluster, &links);

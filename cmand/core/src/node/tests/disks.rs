@@ -85,12 +85,3 @@ fn a_node_that_cannot_write_is_not_admitted_until_it_can_and_holds_nobody_up() {
     node(&mut cluster, 1).write_error = None;
     cluster.run_until(7000, Cluster::is_whole).unwrap();
 }
-
-#[test]
-fn beside_an_earlier_release_views_do_not_wait_for_the_disk() {
-    let mut cluster = Cluster::new(1, 3);
-    node(&mut cluster, 1).write_error = Some("no space".to_owned());
-    node(&mut cluster, 3).protocol = 2;
-    cluster.start_all();
-    cluster.run_until(2000, Cluster::is_whole).unwrap();
-}

@@ -44,9 +44,8 @@ fn a_large_cluster_at_rest_sends_three_heartbeats_in_a_detection_time_also_with_
 }
 
 #[test]
-fn a_member_with_protocol_1_gets_every_second_heartbeat_padded_and_others_every_eighth() {
+fn every_eighth_heartbeat_is_padded() {
     let mut cluster = at_rest(NODES);
-    cluster.with(NodeId(2), |core, _, _| core.limit_protocol(1));
     cluster.run(DETECTION_MS);
     cluster.record = true;
     let before = cluster.core(1).beats();
@@ -58,7 +57,7 @@ fn a_member_with_protocol_1_gets_every_second_heartbeat_padded_and_others_every_
         sent.filter(|(from, to, packet)| (from.0, to.0) == (1, node) && packet.len() > 1000)
             .count()
     };
-    assert_eq!([padded(2), padded(3)], [8, 2]);
+    assert_eq!([padded(2), padded(3)], [2, 2]);
 }
 
 #[test]

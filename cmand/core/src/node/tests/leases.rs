@@ -123,19 +123,6 @@ fn the_wait_covers_the_grants_of_other_members_even_after_their_restart() {
     }
 }
 
-#[test]
-fn a_victim_of_an_earlier_release_may_have_a_driver_with_two_stages() {
-    let mut cluster = leased(3, Ties::Nobody);
-    cluster.reset(3);
-    cluster.nodes.get_mut(&NodeId(3)).unwrap().protocol = 3;
-    start(&mut cluster, 3);
-    cluster.run(4 * DETECTION_MS);
-    confirm(&mut cluster, 3);
-    cluster.isolate(3);
-    cluster.run(3 * DETECTION_MS);
-    wait_start_under(&mut cluster, 1, 3, ARMED.terms.with_timeout(4600));
-}
-
 fn announce(cluster: &mut Cluster, id: u32, marks: [u64; 3]) {
     cluster.with(NodeId(id), |core, now, fx| {
         core.announce_marks(now, Marks(marks), fx)
@@ -157,41 +144,6 @@ fn a_claim_has_the_highest_marks_that_any_member_has_received() {
     let (boot, marks) = (cluster.config(NodeId(3)).boot, Marks([7, 6, 0]));
     let claim = revoke_with_claim(&mut cluster, 1, 3).1;
     assert_eq!(claim, Some(Claim { boot, marks }));
-}
-
-#[test]
-fn marks_are_not_sent_to_an_earlier_release() {
-    let mut cluster = leased(3, Ties::Nobody);
-    cluster.reset(1);
-    cluster.nodes.get_mut(&NodeId(1)).unwrap().protocol = 3;
-    start(&mut cluster, 1);
-    cluster.run(4 * DETECTION_MS);
-    confirm(&mut cluster, 1);
-    announce(&mut cluster, 3, [5, 0, 0]);
-    cluster.isolate(3);
-    cluster.run(3 * DETECTION_MS);
-    let marks = [1, 2].map(|by| revoke_with_claim(&mut cluster, by, 3).1.unwrap().marks.0[0]);
-    assert_eq!(marks, [0, 5]);
-}
-
-#[test]
-fn marks_are_not_sent_to_a_node_that_has_left() {
-    let packets = |cluster: &mut Cluster| {
-        cluster.with(NodeId(3), |core, now, fx| {
-            core.announce_marks(now, Marks([5, 0, 0]), fx);
-            fx.len()
-        })
-    };
-    let mut cluster = leased(3, Ties::Nobody);
-    assert_eq!(packets(&mut cluster), 2);
-    let left = cluster.with(NodeId(1), |core, now, fx| {
-        core.leave_group(now, GROUP, fx)?;
-        core.leave(now, true, fx)
-    });
-    left.unwrap();
-    cluster.run(DETECTION_MS / 4);
-    assert!(cluster.core(3).peers(cluster.now).is_reachable(NodeId(1)));
-    assert_eq!(packets(&mut cluster), 1);
 }
 
 #[test]

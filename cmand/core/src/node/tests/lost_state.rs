@@ -189,24 +189,6 @@ fn without_fencing_a_reinstalled_node_ends_the_tie_of_two_node() {
 }
 
 #[test]
-fn either_side_enforces_the_rule_if_the_other_is_of_an_earlier_release() {
-    for older in [1, 3] {
-        let mut cluster = left_behind(3, Ties::Nobody, 2);
-        cluster.start(NodeId(1));
-        cluster.with(NodeId(older), |core, _, _| core.membership.ignore_history());
-        cluster.run(WAIT_MS);
-        assert_eq!((view(&cluster, 3), view(&cluster, 1)), (1, 0), "n{older}");
-
-        let mut cluster = whole(&[1, 1], Ties::Witness(WITNESS));
-        reinstall(&mut cluster, 1);
-        cluster.with(NodeId(older.min(2)), |core, _, _| {
-            core.membership.ignore_history();
-        });
-        becomes_whole(&mut cluster);
-    }
-}
-
-#[test]
 fn a_cluster_that_has_lost_all_state_starts_above_the_record_of_the_witness() {
     for (recorded, first) in [(0, 1), (50, 1050)] {
         let mut cluster = ties::cluster(1, &[1, 1], Ties::Witness(WITNESS));

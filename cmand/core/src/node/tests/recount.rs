@@ -280,7 +280,7 @@ fn a_change_that_one_node_accepted_before_the_others_lost_their_power_is_brought
     cluster.run_until(3000, has_accepted).unwrap();
     for node in 2..=3 {
         cluster.reset(node);
-        // As in release 0.1.0, which stores no promise. With the promise, n1 would be evicted.
+        // The promise is lost. With it, n1 would be evicted.
         cluster.nodes.get_mut(&NodeId(node)).unwrap().floor -= 1;
     }
     cluster.run(2 * DETECTION_MS);

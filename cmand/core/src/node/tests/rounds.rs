@@ -136,23 +136,3 @@ fn a_member_that_catches_up_for_longer_than_a_ballot_may_take_stays_a_member() {
     assert_eq!(cluster.history.last_view(2).members.len(), 5);
     assert!(took > 2 * DETECTION_MS, "{took} ms");
 }
-
-#[test]
-fn while_one_member_has_protocol_1_nobody_sends_the_shorter_messages_of_protocol_2() {
-    let mut cluster = quiet();
-    let mut bytes = Vec::new();
-    for (protocol, first) in [(1, 0), (2, 40)] {
-        cluster.with(NodeId(2), |core, _, _| core.limit_protocol(protocol));
-        cluster.run(DETECTION_MS);
-        let agreed = |node| cluster.core(node).status(cluster.now).protocol;
-        assert!((1..=NODES).all(|node| agreed(node) == protocol));
-        cluster.recorded.clear();
-        burst(&mut cluster, NODES, first..first + 40);
-        cluster.run(10);
-        assert_eq!(delivered(&cluster, 2) as u64, first + 40);
-        let sent = cluster.recorded.iter().filter(|(_, to, _)| to.0 == 2);
-        bytes.push(sent.map(|(_, _, packet)| packet.len()).sum::<usize>());
-    }
-    // `Run` says the sender and the numbers once, `Order` for each entry.
-    assert!(bytes[0] >= bytes[1] + 40 * 16, "{bytes:?}");
-}

@@ -41,12 +41,8 @@ impl Run {
         };
         let restarts = cluster.random.percent(60);
         cluster.links = [1, 1, 2, 3][(seed % 4) as usize];
-        // A third of the runs mix releases. The others have slow disks, which only today's rules
-        // are safe with.
         for node in cluster.nodes.values_mut() {
-            if seed.is_multiple_of(3) {
-                node.protocol -= u16::from(cluster.random.percent(50));
-            } else {
+            if !seed.is_multiple_of(3) {
                 node.sync_ms = [0, 5, 50, 400][cluster.random.below(4) as usize];
             }
         }

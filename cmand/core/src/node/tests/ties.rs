@@ -610,14 +610,9 @@ pub(super) fn serve(cluster: &mut Cluster, node: u32) {
 }
 
 #[test]
-fn both_nodes_prefer_the_only_one_with_groupd_unless_a_release_does_not() {
-    for (serving, protocol, preferred) in [
-        (&[2][..], 4, Some(NodeId(2))),
-        (&[1, 2], 4, None),
-        (&[2], 3, None),
-    ] {
+fn both_nodes_prefer_the_only_one_with_groupd() {
+    for (serving, preferred) in [(&[2][..], Some(NodeId(2))), (&[1, 2], None)] {
         let mut cluster = whole(&[1, 1], Ties::Fencing);
-        cluster.with(NodeId(1), |core, _, _| core.limit_protocol(protocol));
         serving.iter().for_each(|node| serve(&mut cluster, *node));
         cluster.isolate(1);
         let ties = [1, 2].map(|node| wait_for_tie(&mut cluster, node));

@@ -230,12 +230,9 @@ fn a_window_is_not_changed_behind_the_back_of_a_silent_member() {
 }
 
 #[test]
-fn a_window_needs_quorum_members_and_their_protocol() {
+fn a_window_needs_quorum_and_members() {
     let refusal = |it: &mut Cluster, nodes| request(it, 1, nodes, 1000).unwrap_err().to_string();
     let mut cluster = whole(3);
-    cluster.with(NodeId(2), |core, _, _| core.limit_protocol(3));
-    cluster.run(1000);
-    assert!(refusal(&mut cluster, &[]).contains("earlier release"));
     cluster.reset(3);
     until_members(&mut cluster, 1, &[1, 2]);
     assert!(refusal(&mut cluster, &[3]).contains("n3 is not a member"));

@@ -9,7 +9,6 @@ use crate::Departure;
 use crate::GroupView;
 use crate::Instant;
 use crate::runs::CommandError;
-use crate::wire::Range;
 
 use super::*;
 
@@ -32,17 +31,13 @@ impl Group {
     fn of_three() -> Self {
         let mut group = Self::default();
         for node in 1..=3 {
-            group.join(node, RUNS_COMMANDS);
+            group.join(node);
         }
         group
     }
 
-    fn join(&mut self, node: u32, max: u16) {
-        let protocol = Range { min: 1, max };
-        let config = Config {
-            protocol,
-            ..Config::new(NodeId(node))
-        };
+    fn join(&mut self, node: u32) {
+        let config = Config::new(NodeId(node));
         self.cores.insert(node, Controld::new(config));
         self.change(vec![NodeId(node)], vec![]);
     }
@@ -144,22 +139,8 @@ fn nodes_that_depart_or_join_later_are_not_waited_for() {
     let mut group = Group::of_three();
     group.start(REFRESH, OTHERS).unwrap();
     group.depart(3);
-    group.join(3, RUNS_COMMANDS);
+    group.join(3);
     assert_eq!(group.progress(), [vec![2], vec![]]);
-}
-
-#[test]
-fn an_older_daemon_ends_runs_and_gets_none_of_their_messages() {
-    let mut group = Group::of_three();
-    group.start(REFRESH, OTHERS).unwrap();
-    group.finish(2, true);
-    group.join(4, RUNS_COMMANDS - 1);
-    assert_eq!(group.progress(), [vec![], vec![3]]);
-    group.on(3, |core, fx| core.handle_ran("a".into(), true, fx));
-    assert_eq!(group.start(REFRESH, OTHERS), Err(RunError::Protocol));
-    assert_eq!(group.sent, []);
-    group.depart(4);
-    assert_eq!(group.start(REFRESH, OTHERS), Ok(vec![2, 3]));
 }
 
 #[test]

@@ -4,9 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Asked;
-use super::Decided;
 use super::Table;
-use crate::plock::Answer;
 use crate::plock::Owner;
 
 /// The edges, from a waiter to a holder, that a local search follows at most.
@@ -15,9 +13,6 @@ const EDGE_LIMIT: usize = 1024;
 /// The lookups of a local search. Finding one edge takes two, unless many locks of one owner share
 /// a file with many other holders. Without this limit, each edge could cost a lookup for each.
 const LOOKUP_LIMIT: usize = 8 * EDGE_LIMIT;
-
-/// The lock owners that a replicated search visits at most.
-const OWNER_LIMIT: usize = 256;
 
 /// A waiting request, and an owner that blocks it.
 struct Edge {
@@ -71,41 +66,4 @@ fn next_probe(path: &mut Vec<impl Iterator<Item = Probe>>) -> Option<Probe> {
         }
         path.pop();
     }
-}
-
-/// The replicated search: refuses the waiters of a file that are in a cycle.
-pub(crate) fn refuse_cycles(table: &mut Table, number: u64, decided: &mut Vec<Decided>) {
-    if !table.is_legacy {
-        return;
-    }
-    for (position, asked) in Vec::from_iter(table.waiters.of_file(number)) {
-        if is_refused(table, &asked) {
-            decided.push(table.waiters.remove(position).decide(Answer::Deadlock));
-        }
-    }
-}
-
-/// Whether the replicated search finds that a request would wait for its own owner. The limit and
-/// the order of visits decide the result, so both are part of protocols 1 to 4.
-pub(super) fn is_refused(table: &Table, asked: &Asked) -> bool {
-    if !table.is_legacy {
-        return false;
-    }
-    let blockers = |asked: Asked| BTreeSet::from_iter(table.blockers(asked));
-    let (mut open, mut seen) = (Vec::from_iter(blockers(*asked)), BTreeSet::new());
-    while let Some(owner) = open.pop() {
-        if owner == asked.owner() {
-            return true;
-        }
-        if !seen.insert(owner) {
-            continue;
-        }
-        if seen.len() > OWNER_LIMIT {
-            return false;
-        }
-        for position in BTreeSet::from_iter(table.waiters.of_owner(owner)) {
-            open.extend(blockers(table.waiters.get(position)));
-        }
-    }
-    false
 }

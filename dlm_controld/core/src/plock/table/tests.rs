@@ -51,12 +51,9 @@ fn digest(seeds: u64, owners: u64, bytes: u64, steps: u64) -> u64 {
     let mut decided = Vec::new();
     for seed in 0..seeds {
         let (mut random, mut earlier) = (Random::new(seed), Vec::<Asked>::new());
-        let mut table = Table {
-            is_legacy: true,
-            ..Table::default()
-        };
+        let mut table = Table::default();
         for ticket in 0..steps {
-            // Readers come first, so that a search can have more owners than its limit.
+            // Readers come first, so that a writer waits for many owners.
             let exclusive = ticket > steps / 2 && random.percent(50);
             let operation = match random.below(10) {
                 0..6 => Operation::Lock {
@@ -98,7 +95,7 @@ fn digest(seeds: u64, owners: u64, bytes: u64, steps: u64) -> u64 {
         .fold(0, |sum, it| sum.wrapping_mul(257) ^ u64::from(it))
 }
 
-/// The expected values come from the table of 0.3.0. Members that differ grant a lock twice.
+/// The expected values come from the table of 0.5.0. Members that differ grant a lock twice.
 #[test]
 fn answers_and_their_order_are_those_of_released_daemons() {
     let digests = [
@@ -109,9 +106,9 @@ fn answers_and_their_order_are_those_of_released_daemons() {
     assert_eq!(
         digests,
         [
-            7962396357828270108,
-            8950664578820702309,
-            16552347875056511570
+            2985789655704561929,
+            13497871936431215369,
+            16373206324819838992
         ]
     );
 }

@@ -26,7 +26,7 @@ fn no_daemon_uses_a_refuted_method_against_that_boot() {
 }
 
 #[test]
-fn a_suspension_by_release_0_4_0_applies_to_the_victims_boot() {
+fn a_refutation_without_a_boot_does_not_apply_to_a_known_boot() {
     let mut bus = Bus::three();
     bus.kill(3);
     let message = Message::End {
@@ -37,7 +37,7 @@ fn a_suspension_by_release_0_4_0_applies_to_the_victims_boot() {
         boot_id: None,
     };
     bus.event(&Event::Message(N2, message));
-    assert!(is_refuted(&bus, N1));
+    assert!(!is_refuted(&bus, N1));
 }
 
 #[test]

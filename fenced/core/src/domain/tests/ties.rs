@@ -113,27 +113,8 @@ fn who_is_spared_is_said_by_the_configuration() {
 }
 
 #[test]
-fn the_node_with_more_lockspaces_is_spared_whatever_the_configuration_says() {
-    for (first, second, spared) in [(0, 1, N2), (1, 2, N2), (2, 2, N1), (1, 0, N1)] {
-        let mut bus = two();
-        for (node, count) in [(N1, first), (N2, second)] {
-            bus.one(node, |domain, _, fx| domain.use_lockspaces(count, fx));
-        }
-        bus.run();
-        for (node, other) in [(N1, N2), (N2, N1)] {
-            let tie = tie_with(&bus, other);
-            tell(&mut bus, node, Some(tie));
-        }
-        let other = if spared == N1 { N2 } else { N1 };
-        assert_eq!(bus.fenced, [(spared, other)], "{first} and {second}");
-    }
-}
-
-#[test]
-fn the_preference_of_cmand_goes_before_lockspaces() {
+fn the_preference_of_cmand_goes_before_the_configuration() {
     let mut bus = two();
-    bus.one(N1, |domain, _, fx| domain.use_lockspaces(1, fx));
-    bus.run();
     for (node, other) in [(N1, N2), (N2, N1)] {
         let tie = Tie {
             preferred: Some(N2),
@@ -142,23 +123,6 @@ fn the_preference_of_cmand_goes_before_lockspaces() {
         tell(&mut bus, node, Some(tie));
     }
     assert_eq!(bus.fenced, [(N2, N1)]);
-}
-
-#[test]
-fn a_daemon_that_joins_hears_of_lockspaces_and_those_of_one_that_left_are_forgotten() {
-    let mut bus = Bus::new();
-    bus.nodes = 2;
-    bus.cluster_join(&[1, 2]);
-    bus.daemon_join(2);
-    bus.one(N2, |domain, _, fx| domain.use_lockspaces(1, fx));
-    bus.run();
-    bus.daemon_join(1);
-    bus.run();
-    let yields = |it: &crate::Domain, other| it.lockspaces.yields_to(it.config(), other);
-    assert!(yields(&bus.domains[&N1], N2) && !yields(&bus.domains[&N2], N1));
-    bus.kill_daemon(N2);
-    bus.run();
-    assert!(!yields(&bus.domains[&N1], N2));
 }
 
 #[test]
@@ -462,10 +426,12 @@ fn a_daemon_that_slept_through_its_turn_waits_for_the_next_one_unless_an_operato
 #[test]
 fn a_daemon_that_restarts_in_a_tie_keeps_its_role_and_its_turns() {
     let mut bus = two();
-    bus.one(N2, |domain, _, fx| domain.use_lockspaces(1, fx));
-    bus.run();
     let tie = tie_with(&bus, N2);
-    tell(&mut bus, N1, Some(tie));
+    let second = Tie {
+        preferred: Some(N2),
+        ..tie
+    };
+    tell(&mut bus, N1, Some(second));
     bus.advance(2000);
     let start = bus.domains[&N1].tie_start();
     let restart = |bus: &mut Bus| {
@@ -474,7 +440,7 @@ fn a_daemon_that_restarts_in_a_tie_keeps_its_role_and_its_turns() {
         bus.domains.insert(N1, domain);
     };
     restart(&mut bus);
-    tell(&mut bus, N1, Some(tie));
+    tell(&mut bus, N1, Some(second));
     assert_eq!(bus.fenced, []);
     assert_eq!(bus.domains[&N1].next_timeout(), Some(Instant(5000)));
     // A tie that was over meanwhile is forgotten.

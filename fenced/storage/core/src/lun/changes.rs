@@ -70,7 +70,7 @@ impl Lun {
     }
 
     /// A member whose writes a new reservation would break. One that only reads the LUN counts too,
-    /// because it may write LVM's metadata. An earlier release sends no report.
+    /// because it may write LVM's metadata. A member whose fenced is down sends no report.
     pub(super) fn unregistered_member(
         &self,
         cx: &Context,

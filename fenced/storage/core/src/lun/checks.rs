@@ -35,18 +35,10 @@ impl Lun {
             return self.check_all_paths_read(cx);
         };
         // A mount that worked with a stock agent still does. Fencing fails while it is unprotected.
-        if !scheme.is_native && (obstacle.is_final || self.awaits_upgrade(cx, scheme, state)) {
+        if !scheme.is_native && obstacle.is_final {
             return Ok(());
         }
         Err(obstacle)
-    }
-
-    /// Whether the reservation waits only for a member that sends no reports.
-    fn awaits_upgrade(&self, cx: &Context, scheme: &Scheme, state: Option<&Reservations>) -> bool {
-        let unreserved = state.filter(|state| state.reserved.is_none());
-        let awaited = unreserved.and_then(|state| self.unregistered_member(cx, scheme, state));
-        awaited.is_some_and(|node| cx.peers.report(node).is_none())
-            && self.access.is_registered(&self.disk)
     }
 
     /// Checks that a victim cannot write.
@@ -125,7 +117,7 @@ impl Lun {
     ) -> Result<&'a Reservations, Obstacle> {
         let id = &self.id;
         let state = self.check_suitable(cx, scheme, state)?;
-        self.check_in_set(cx, scheme)?;
+        self.check_in_set(cx)?;
         let cause = cause(self.access.change_error().or(self.access.read_error()));
         if scheme.key_of(cx.node, state).is_none() {
             return wait(format!("LUN {id} does not have this node's key{cause}"));
@@ -176,11 +168,11 @@ impl Lun {
         }
     }
 
-    pub(crate) fn check_in_set(&self, cx: &Context, scheme: &Scheme) -> Result<(), Obstacle> {
+    pub(crate) fn check_in_set(&self, cx: &Context) -> Result<(), Obstacle> {
         if self.is_in_set {
             return Ok(());
         }
-        let node = self.blind_member(cx, scheme).unwrap_or(cx.node);
+        let node = self.blind_member(cx).unwrap_or(cx.node);
         wait(format!(
             "LUN {} is not protected, because node {node} cannot read it; present it to all nodes",
             self.id

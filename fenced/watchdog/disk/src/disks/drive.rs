@@ -125,7 +125,7 @@ impl Drive {
         if table.slot(&pill.sender).is_ok_and(Slot::is_poisoned) {
             return Err(Fault::Poisoned);
         }
-        // The attempt has failed, and a 0.2.0 victim would obey the pill in any boot.
+        // The attempt has failed, so nobody would wait for this pill.
         if Instant::now() >= deadline {
             return Err(Fault::Hung);
         }

@@ -201,7 +201,7 @@ fn a_pill_that_was_absent_for_a_while_proves_nothing() {
 }
 
 #[test]
-fn pills_work_to_and_from_release_0_2_0() {
+fn a_pill_without_a_boot_is_for_the_boot_in_the_slot() {
     let (_directory, list, disks) = disks(1);
     let old = Trace::after(None, CLAIM.boot, 0);
     overwrite(&list[0], SLOT, &Slot::encode("n2", Some(&old)));

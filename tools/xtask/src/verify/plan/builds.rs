@@ -145,33 +145,35 @@ impl<'a> Builds<'a> {
             format!("build:{name}"),
             variant.command(&format!("task extra {name}")),
         );
-        let job = match name {
-            "deb" => self
-                .packaging(job)
-                .after(&self.modules(Variant::STOCK, "qemu")),
-            "dist" => {
-                job.after(&self.extra("deb"))
+        let job =
+            match name {
+                "deb" => self
+                    .packaging(job)
+                    .after(&self.modules(Variant::STOCK, "qemu")),
+                "dist" => job
+                    .after(&self.extra("deb"))
                     .reading(sources.below(
                         "tools/conclave/ tools/xtask/packages/dist tools/xtask/packages/rpm",
                     ))
-                    .reading(tools(sources, "consumers dist rpm"))
-            }
-            "debian-12" | "debian-13" => job
-                .after(&self.extra("dist"))
-                .reading(sources.below("tools/xtask/packages/fresh"))
-                .reading(tools(sources, "fresh")),
-            "linux-6.1" | "linux-6.12" => job.after(&self.programs()).reading(self.module),
-            "arm64" => {
-                let job = self
-                    .packaging(job)
-                    .reading(self.module_inputs(Variant::STOCK));
-                job.reading(sources.below("tools/xtask/arm64/ tools/xtask/src/arm64"))
-            }
-            "consumers" => job
-                .reading(sources.below("tools/conclave/ docs/programming.md"))
-                .reading(tools(sources, "consumers released")),
-            _ => job.reading(tools(sources, "released")),
-        };
+                    .reading(tools(sources, "consumers dist rpm")),
+                "debian-12" | "debian-13" => job
+                    .after(&self.extra("dist"))
+                    .reading(sources.below(
+                        "tools/xtask/packages/fresh README.md docs/install.md docs/guide.md",
+                    ))
+                    .reading(tools(sources, "fresh")),
+                "linux-6.1" | "linux-6.12" => job.after(&self.programs()).reading(self.module),
+                "arm64" => {
+                    let job = self
+                        .packaging(job)
+                        .reading(self.module_inputs(Variant::STOCK));
+                    job.reading(sources.below("tools/xtask/arm64/ tools/xtask/src/arm64"))
+                }
+                "consumers" => job
+                    .reading(sources.below("tools/conclave/ docs/programming.md"))
+                    .reading(tools(sources, "consumers released")),
+                _ => job.reading(tools(sources, "released")),
+            };
         self.add(job.reading(tools(sources, "extras")))
     }
 

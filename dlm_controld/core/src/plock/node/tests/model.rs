@@ -18,8 +18,6 @@ pub(super) fn bytes_of(range: Range) -> std::ops::RangeInclusive<u64> {
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    /// Whether the nodes cancel their own deadlocked requests.
-    pub(super) has_local_search: bool,
     /// By file and byte: who has it, and whether exclusively.
     held: BTreeMap<(u64, u64), BTreeMap<Owner, bool>>,
     pub(super) waiting: Vec<Asked>,
@@ -42,13 +40,6 @@ impl Model {
             }
         }
         found
-    }
-
-    fn is_circle(&self, asked: &Asked) -> bool {
-        if self.has_local_search {
-            return false;
-        }
-        self.is_in_cycle(asked)
     }
 
     pub(super) fn is_in_cycle(&self, asked: &Asked) -> bool {
@@ -144,8 +135,6 @@ impl Model {
                     self.answer(&asked, Answer::Done);
                 } else if !wait {
                     self.answer(&asked, Answer::Busy);
-                } else if self.is_circle(&asked) {
-                    self.answer(&asked, Answer::Deadlock);
                 } else {
                     self.waiting.push(asked);
                 }
@@ -196,18 +185,8 @@ impl Model {
             self.set(&asked, Some(asked.is_exclusive()));
             self.answer(&asked, Answer::Done);
         }
-        let cycle = self
-            .waiting
-            .iter()
-            .filter(|it| self.has_local_search && self.is_in_cycle(it));
+        let cycle = self.waiting.iter().filter(|it| self.is_in_cycle(it));
         let tickets = Vec::from_iter(cycle.map(|it| it.request.ticket));
         self.deadlocked.extend(tickets);
-        let its = |asked: &&Asked| asked.request.number == file;
-        for asked in self.waiting.iter().filter(its).copied().collect::<Vec<_>>() {
-            if self.is_circle(&asked) {
-                self.waiting.retain(|other| *other != asked);
-                self.answer(&asked, Answer::Deadlock);
-            }
-        }
     }
 }

@@ -21,15 +21,9 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        Self::of(true)
-    }
-
-    /// `cancels_recalled`: see [`Config`].
-    fn of(cancels_recalled: bool) -> Self {
         let ids = [NodeId(1), NodeId(2)];
         let config = |node| Config {
             ownership: true,
-            cancels_recalled,
             drop_count: 10,
             cached_limit: 50,
             ..Config::new(node)
@@ -181,31 +175,24 @@ fn a_file_is_not_forgotten_while_its_next_owner_is_on_the_way() {
     assert_eq!(pair.answers(), [], "node 1 has it");
 }
 
-/// A task that is killed does not wait until a dead owner is fenced. With a member of before, all
-/// do as that does.
+/// A task that is killed does not wait until a dead owner is fenced.
 #[test]
 fn a_cancel_ends_the_waiting_for_a_file_that_its_owner_has_not_given_up() {
-    for cancels_recalled in [true, false] {
-        let mut pair = Pair::of(cancels_recalled);
-        pair.lock(ONE, 1, 7, 5);
-        pair.deliver();
-        pair.answers();
-        pair.lock(TWO, 2, 9, 5);
-        let lock = pair.said[TWO].pop_front().expect("a request");
-        pair.ask(TWO, 3, 9, 5, Operation::Cancel { exclusive: true });
-        let cancel = pair.said[TWO].pop_front().expect("a cancel");
-        // The owner hears nothing.
-        for payload in [lock, cancel] {
-            pair.feed(TWO, |plocks, now, fx| {
-                plocks.handle_message(now, NodeId(2), &payload, fx);
-            });
-        }
-        let expected: &[(u64, Answer)] = match cancels_recalled {
-            true => &[(2, Answer::Cancelled), (3, Answer::Done)],
-            false => &[],
-        };
-        assert_eq!(pair.answers(), expected);
+    let mut pair = Pair::new();
+    pair.lock(ONE, 1, 7, 5);
+    pair.deliver();
+    pair.answers();
+    pair.lock(TWO, 2, 9, 5);
+    let lock = pair.said[TWO].pop_front().expect("a request");
+    pair.ask(TWO, 3, 9, 5, Operation::Cancel { exclusive: true });
+    let cancel = pair.said[TWO].pop_front().expect("a cancel");
+    // The owner hears nothing.
+    for payload in [lock, cancel] {
+        pair.feed(TWO, |plocks, now, fx| {
+            plocks.handle_message(now, NodeId(2), &payload, fx);
+        });
     }
+    assert_eq!(pair.answers(), [(2, Answer::Cancelled), (3, Answer::Done)]);
 }
 
 /// Whoever may open files can lock each of them once.
@@ -238,11 +225,10 @@ fn no_more_files_are_cached_than_allowed_and_all_that_are_old_are_forgotten() {
 }
 
 #[test]
-fn deadlock_detection_can_be_turned_off_once_all_members_allow_it() {
-    for (protocol, is_on, is_refused) in [(5, true, true), (5, false, false), (4, false, true)] {
+fn deadlock_detection_can_be_turned_off() {
+    for is_on in [true, false] {
         let mut pair = Pair::new();
         for node in &mut pair.nodes {
-            node.follow(Some(protocol));
             (node.config.ownership, node.config.detects_deadlocks) = (false, is_on);
         }
         pair.lock(ONE, 1, 7, 1);
@@ -253,7 +239,7 @@ fn deadlock_detection_can_be_turned_off_once_all_members_allow_it() {
         pair.deliver();
         pair.ask(ONE, 5, 7, 1, UNLOCK);
         pair.deliver();
-        let answer = if is_refused {
+        let answer = if is_on {
             Answer::Deadlock
         } else {
             Answer::Done

@@ -80,7 +80,6 @@ pub(super) fn run(seed: u64, kind: Kind) {
         unfenced: BTreeMap::new(),
         is_compared: kind == Kind::Replicated,
     };
-    world.model.has_local_search = seed % 4 >= 2;
     world.join();
     for _ in 0..STEPS {
         world.step();
@@ -204,7 +203,6 @@ impl World {
         };
         let config = Config {
             ownership,
-            cancels_recalled: self.seed.is_multiple_of(2),
             limits: LIMITS,
             drop_age_ms: 3_000,
             cached_limit: if self.seed.is_multiple_of(3) { 2 } else { 100 },
@@ -388,11 +386,6 @@ impl World {
         match said {
             Delivery::View(view) => {
                 node.view = view.number;
-                // Without the model, the protocol rises and falls while requests are in flight.
-                let is_switched = self.kind != Kind::Replicated && view.number.is_multiple_of(3);
-                node.plocks.follow(Some(
-                    4 + u16::from(self.model.has_local_search != is_switched),
-                ));
                 self.feed(id, |plocks, now, fx| plocks.handle_group(now, &view, fx));
             }
             Delivery::Message(from, payload) => {
@@ -432,7 +425,7 @@ impl World {
         let request = node.asked.remove(&ticket);
         let request = request.unwrap_or_else(|| panic!("seed {seed}: {ticket} answered twice"));
         if self.is_compared {
-            if answer == Answer::Deadlock && self.model.has_local_search {
+            if answer == Answer::Deadlock {
                 assert!(
                     self.model.deadlocked.contains(&ticket),
                     "seed {seed}: no cycle"
@@ -527,7 +520,6 @@ impl World {
         }
         // All that is held now, whoever keeps it.
         let mut all = State::default();
-        let mut decided = Vec::new();
         let tables = self.nodes.values().map(|node| &node.plocks.private);
         let shared = self
             .nodes
@@ -559,10 +551,9 @@ impl World {
             let is_blocked = all.table.blockers(*asked).next().is_some();
             assert!(is_blocked, "seed {seed}: {asked:?} waits for nobody");
         }
-        all.table.is_legacy = true;
-        for number in 0..FILES {
-            cycles::refuse_cycles(&mut all.table, number, &mut decided);
+        for asked in &waiting {
+            let victim = cycles::find_victim(&all.table, asked.owner(), &BTreeSet::new());
+            assert_eq!(victim, None, "seed {seed}: deadlock");
         }
-        assert_eq!(decided, [], "seed {seed}: deadlock");
     }
 }

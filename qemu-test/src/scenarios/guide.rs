@@ -53,9 +53,12 @@ pub(super) const DEBIAN_13: Scenario = Scenario {
 
 const GUIDE: &str = include_str!("../../../docs/guide.md");
 
-/// The nodes have no package archive, so they get the prebuilt module instead of these packages.
-/// [`DEBIAN_12`] and [`DEBIAN_13`] test DKMS.
-const DKMS: &str = "linux-headers-amd64 linux-headers-$(uname -r) /root/conclave-dlm-dkms_*.deb";
+/// The nodes have no package archive, so they get files, with the prebuilt module.
+/// [`DEBIAN_12`] and [`DEBIAN_13`] test the repository and DKMS.
+const FROM_ARCHIVE: &str =
+    "linux-headers-amd64 linux-headers-$(uname -r) conclave-dlm-dkms conclave";
+const FROM_FILES: &str =
+    "/root/conclave-dlm-module-*.deb /root/conclave_*.deb /root/conclave-base_*.deb";
 
 /// The root of a node does not survive a reset.
 const RESTORE_MODULE: &str = "dpkg -x /root/conclave-dlm-module-*.deb /; depmod";
@@ -113,7 +116,7 @@ async fn follow(ctx: &Ctx, cluster: &Cluster, page: &str) -> Result<()> {
     }
     // The rig has other names for the disk and the network, and emulated machines are slow.
     let page = page
-        .replace(DKMS, "/root/conclave-dlm-module-*.deb")
+        .replace(FROM_ARCHIVE, FROM_FILES)
         .replace("virtio-shared", "virtio-shared1")
         .replace("10.77.1.", &format!("10.77.{network}."))
         .replace("--agent ", "--agent-timeout 120 --agent ");

@@ -29,7 +29,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
-/// Stands for `apt-get install`, because the nodes have no package archive.
+/// Stands for `apt install`, because the nodes have no package archive.
 const INSTALL: &str = "modprobe -a sd_mod iscsi_tcp dm-multipath dm-service-time
     mount -m -r /opt/conclave/libvirt/root.erofs /run/packages
     mount -t overlay -o lowerdir=/usr:/run/packages/usr packages /usr
@@ -87,7 +87,7 @@ async fn run(ctx: Ctx) -> Result<()> {
                     node.write_file(path, text.as_bytes(), 0o644).await?;
                 }
             }
-            Step::Command(command) if command.starts_with("apt-get") => {
+            Step::Command(command) if command.starts_with("apt install") => {
                 walkthrough::run(&cluster, who, INSTALL).await?
             }
             Step::Command(command) if command.contains("sysrq-trigger") => {

@@ -139,7 +139,8 @@ impl Migration {
             if command.ends_with("maintenance-mode --update true") {
                 self.mounts.stop(cluster).await?;
             }
-            let script = command.replace("apt install", "apt install -y");
+            let script =
+                walkthrough::with_package_file(command).replace("apt install", "apt install -y");
             walkthrough::run(cluster, who, &format!("cd /root; {script}")).await?;
             if command.ends_with("maintenance-mode --delete") {
                 self.mounts.start(cluster).await?;

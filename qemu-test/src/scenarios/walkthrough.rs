@@ -166,6 +166,14 @@ pub(super) async fn copy_packages(ctx: &Ctx, node: &Node) -> Result<()> {
     copy_package(ctx, node, "conclave").await
 }
 
+/// Makes a command that installs one of our packages name its file, for lack of a repository.
+pub(super) fn with_package_file(command: &str) -> String {
+    match command.strip_prefix("apt install conclave") {
+        Some(rest) => format!("apt install /root/conclave{rest}_*.deb"),
+        None => command.to_owned(),
+    }
+}
+
 /// Copies those whose file names begin with `prefix`.
 pub(super) async fn copy_package(ctx: &Ctx, node: &Node, prefix: &str) -> Result<()> {
     for package in packages(ctx, prefix)? {

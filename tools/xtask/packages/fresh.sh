@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-only
-# Installs the release in /mnt/test on a fresh Debian with the point release before kernel $1,
-# updates to $1, packs the system as /mnt/$2.erofs, and removes Conclave again. All other packages
-# are the archive's, and the builds are real.
-release=$1 image=/mnt/$2.erofs
+# Installs the release in /mnt/test on a fresh Debian that runs the point release before kernel $1,
+# with apt's defaults and the commands of the pages. Then updates to $1, packs the system as
+# /mnt/$2.erofs, and removes Conclave again. All other packages are the archive's, and the builds
+# are real.
+#
+#   $3 README.md   $4 docs/install.md   $5 docs/guide.md, each as text
+release=$1 image=/mnt/$2.erofs readme=$3 manual=$4 guide=$5
 series=$(echo "$release" | cut -d. -f1,2)
 apt-get update
 previous=$(apt-cache pkgnames "linux-headers-$series." | sed 's/^linux-headers-//' |
@@ -14,7 +17,7 @@ dpkg-divert --no-rename /usr/sbin/update-initramfs
 ln -s /bin/true /usr/sbin/update-initramfs
 
 add() {
-	apt-get install -y --no-install-recommends "$@" >/tmp/apt.log 2>&1 ||
+	apt-get install -y "$@" >/tmp/apt.log 2>&1 ||
 		{ cat /tmp/apt.log /var/lib/dkms/conclave-dlm/*/build/make.log; return 1; }
 	cat /tmp/apt.log
 	# A build that succeeds must not alarm the administrator.
@@ -32,27 +35,64 @@ check() {
 	echo "conclave-dlm: $(modinfo -k "$1" -n dlm)"
 }
 
-add "linux-image-$previous" "linux-headers-$previous" gfs2-utils
-add fence-agents-ipmilan || add fence-agents ipmitool
+# The words after `apt install` in a page's first such command, on the running kernel.
+packages_of() {
+	printf '%s\n' "$1" | sed -nE 's/^( {4}|all# )apt install (-y )?//p' | head -n 1 |
+		sed "s/\$(uname -r)/$previous/"
+}
+
+# What apt would install for these packages.
+plan() {
+	apt-get install -s "$@" | awk '$1 == "Inst" { print $2 }' | sort
+}
+
+enabled_services() {
+	find /etc/systemd/system /etc/rc2.d -type l \
+		\( -name '*.service' -o -name '*.socket' -o -name 'S*' \) -printf '%f\n' |
+		sed -E 's/^S[0-9]+//; s/\.service$//' | sort -u
+}
+
+add "linux-image-$previous"
 conclave_files() {
 	find /etc /usr /var -iname '*conclave*' ! -path '/var/lib/apt/*' ! -path '/var/cache/*'
 }
 test -z "$(conclave_files)"
 
 echo "apt refuses the repository until it has the key."
-echo "deb [signed-by=/etc/apt/keyrings/conclave.asc] file:/mnt/test/apt ./" \
-	>/etc/apt/sources.list.d/conclave.list
+printf '%s\n' "$manual" | grep "^ *echo 'deb " | sed 's|URL|file:/mnt/test|' | sh -e
 if apt-get update --error-on=any; then exit 1; fi
 install -Dm 0644 /mnt/test/conclave.asc /etc/apt/keyrings/conclave.asc
 apt-get update --error-on=any
 (cd /mnt/test && sha256sum --check --quiet SHA256SUMS)
 
-add conclave conclave-dlm-dkms conclave-exporter conclave-witness
+echo "The README, the manual and the guide have the same command."
+packages=$(packages_of "$readme")
+test "$(packages_of "$manual")" = "$packages"
+test "$(packages_of "$guide")" = "$packages"
+plan $packages >/tmp/all
+for_the_module=$(printf '%s\n' $packages | grep -E '^linux-headers|dkms$')
+plan $for_the_module >/tmp/for-the-module
+enabled_services >/tmp/services
+add $packages
 check "$previous"
+fence_ipmilan -o metadata >/dev/null
+command -v ipmitool
+
+size_mb=$(comm -23 /tmp/all /tmp/for-the-module | xargs dpkg-query -Wf '${Installed-Size}\n' |
+	awk '{ sum += $1 } END { printf "%d", sum * 1024 / 1e6 }')
+echo "conclave-dlm: beyond the compiler and the headers: $size_mb MB"
+test "$size_mb" -lt 200
+add conclave-exporter conclave-witness
+# These two are scripts that exit: one builds modules at boot, and one loads the IPMI drivers.
+! enabled_services | comm -13 /tmp/services - | grep -vxE 'dkms|openipmi' || exit 1
+
 touch /etc/cluster/cluster.toml
 /usr/lib/conclave/check-module
 
-apt-get install --print-uris -qq --no-install-recommends "linux-headers-$release" |
+echo "A kernel update. The headers' metapackage has brought that kernel, so it goes first."
+apt-get purge -y "linux-image-$release" "linux-headers-$release"
+apt-get clean
+apt-get install --print-uris -qq "linux-headers-$release" |
 	awk '$2 !~ /^linux-image/ { sum += $3 } END { print "conclave-dlm: update:", sum / 1e6, "MB" }'
 # Time only the build.
 cat >/usr/local/bin/timed <<'END'

@@ -55,7 +55,7 @@ kernel() {
 run() {
 	echo "=== apt-get $*"
 	status=0
-	apt-get -y --no-install-recommends "$@" >/tmp/said 2>&1 || status=$?
+	apt-get -y "$@" >/tmp/said 2>&1 || status=$?
 	cat /tmp/said
 }
 

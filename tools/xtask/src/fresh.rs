@@ -22,6 +22,13 @@ use crate::step::Step;
 
 const SCRIPT: &str = include_str!("../packages/fresh.sh");
 
+/// The pages whose commands the script runs.
+const PAGES: [&str; 3] = [
+    include_str!("../../../README.md"),
+    include_str!("../../../docs/install.md"),
+    include_str!("../../../docs/guide.md"),
+];
+
 /// A minimal server, with the simulator of management controllers and the tool that packs it.
 const PACKAGES: &[&str] = &[
     "ca-certificates",
@@ -82,7 +89,11 @@ impl Debian {
 
         let log = Log::create(&layout.logs(), self.name)?;
         let release = &prepared.kernel.release;
-        let words = ["sh", "-euc", SCRIPT, "sh", release, self.name];
+        let words = [
+            &["sh", "-euc", SCRIPT, "sh", release, self.name],
+            &PAGES[..],
+        ]
+        .concat();
         let place = dist::place(layout);
         let mut command = prepared.rights.fresh(&root, Some(&place), &words);
         log.run("installing the release", &mut command)?;

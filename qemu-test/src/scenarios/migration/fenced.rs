@@ -147,7 +147,7 @@ async fn follow(
             pacemaker.expect_reset(n3);
             disk = Some(SystemDisk::save(n3).await?);
         }
-        let script = command
+        let script = walkthrough::with_package_file(command)
             .replace("install dlm-controld", &format!("install {STOCK_PACKAGE}"))
             .replace("apt install", "apt install -y -o DPkg::Inhibit-Shutdown=0")
             .replace("cman_tool import", "cman_tool import >import.out");

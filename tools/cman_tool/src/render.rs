@@ -150,7 +150,7 @@ pub(crate) mod tests {
 
     pub(crate) fn member() -> Status {
         Status {
-            version: "0.1.0".into(),
+            version: "0.5.0".into(),
             protocol: 1,
             protocol_max: 1,
             config_version: 7,

@@ -201,7 +201,7 @@ mod tests {
                 timeout_ms: 3000,
                 expiry_ms: 6600,
             }),
-            version: Some("0.3.0".to_owned()),
+            version: Some("0.5.0".to_owned()),
         };
         let mut text = Vec::new();
         render(&mut text, &status).unwrap();

@@ -45,6 +45,24 @@ const PERMISSIVE_PLACES: [&str; 3] = [
     "tools/packaging/bindgen/",
 ];
 
+/// The files that may name a release before the last: changelogs, the stored formats with their
+/// readers and tests, and lists of other projects' versions.
+const HISTORY_PLACES: [&str; 10] = [
+    "CHANGELOG.md",
+    "Cargo.lock",
+    "cmand/groupd/tests/corosync_files/",
+    "docs/compatibility.md",
+    "fenced/watchdog/disk/src/format.rs",
+    "tests/compat/",
+    "tools/cman_tool/src/corosync/record/inherited.rs",
+    "tools/cman_tool/src/corosync/render.rs",
+    "tools/packaging/rpm/conclave.spec",
+    "tools/xtask/src/rules.rs",
+];
+
+/// The releases whose nodes can no longer join.
+const EARLIER_RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+
 /// Every violation in the files of the repository.
 pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     let mut found = Vec::new();
@@ -57,6 +75,7 @@ pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
         };
         if let Ok(text) = String::from_utf8(bytes) {
             found.extend(check(&path, &text));
+            found.extend(check_releases(&path, &text));
             texts.insert(path, text);
         }
     }
@@ -102,6 +121,20 @@ fn check(path: &str, text: &str) -> Vec<String> {
         }
     }
     found
+}
+
+fn check_releases(path: &str, text: &str) -> Vec<String> {
+    if HISTORY_PLACES.iter().any(|place| path.contains(place)) {
+        return Vec::new();
+    }
+    let violation = |(number, line): (usize, &str)| {
+        let mut words = line.split(|c: char| c != '.' && !c.is_ascii_digit());
+        let release = words.find(|word| EARLIER_RELEASES.contains(&word.trim_end_matches('.')))?;
+        Some(format!(
+            "{path}:{number}: names the earlier release {release}"
+        ))
+    };
+    (1..).zip(text.lines()).filter_map(violation).collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -227,6 +260,17 @@ mod tests {
         let text = format!("{HEAD}// unsafe in a comment\nlet s = \"unsafe {{ }}\"; // unsafe\n");
         assert_eq!(check("cmand/src/main.rs", &text), Vec::<String>::new());
         assert!(check("README.md", "no head").is_empty());
+    }
+
+    #[test]
+    fn only_history_names_an_earlier_release() {
+        let text = "10.0.4.0/24 and 0.5.0\nsince 0.4.0.\n";
+        let found = check_releases("docs/guide.md", text);
+        assert!(
+            matches!(&found[..], [one] if one.starts_with("docs/guide.md:2:")),
+            "{found:?}"
+        );
+        assert!(check_releases("CHANGELOG.md", text).is_empty());
     }
 
     #[test]

@@ -184,7 +184,7 @@ async fn status_is_an_answer_also_where_the_node_may_not_act() {
         "{answer}"
     );
     let (code, answer, _) = with_cmand(&place, "version", |_| Ok(status("member", true, ""))).await;
-    assert_eq!((code, answer.as_str()), (0, "0.1.0 config 7\n"));
+    assert_eq!((code, answer.as_str()), (0, "0.5.0 config 7\n"));
 }
 
 #[tokio::test]

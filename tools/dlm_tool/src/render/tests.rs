@@ -104,7 +104,7 @@ fn daemon() -> Status {
     (lost.failed, lost.failed_wall) = (88130, 1_795_167_308);
     Status {
         awaits_restart: Default::default(),
-        version: "0.1.0".into(),
+        version: "0.5.0".into(),
         node: NodeId(1),
         kernel: "netlink".into(),
         protocol: Some(1),

@@ -68,9 +68,7 @@ impl Word {
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split(' ');
         let (from, to) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-        let digits = fields.next()?.as_bytes().chunks(2);
-        let byte = |two: &[u8]| u8::from_str_radix(str::from_utf8(two).ok()?, 16).ok();
-        let bytes = digits.map(byte).collect::<Option<_>>()?;
+        let bytes = hex::decode(fields.next()?).ok()?;
         let word = Self { from, to, bytes };
         fields.next().is_none().then_some(word)
     }
@@ -80,11 +78,7 @@ impl Word {
 pub(crate) fn encode(words: &[Word]) -> String {
     let mut text = String::new();
     for Word { from, to, bytes } in words {
-        let _ = write!(text, "{from} {to} ");
-        for byte in bytes {
-            let _ = write!(text, "{byte:02x}");
-        }
-        text.push('\n');
+        let _ = writeln!(text, "{from} {to} {}", hex::encode(bytes));
     }
     text + END + "\n"
 }

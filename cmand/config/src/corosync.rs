@@ -43,8 +43,7 @@ pub fn foreign_files() -> impl Iterator<Item = &'static str> {
 /// The SHA-256 digest in hexadecimal.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> String {
-    let digest = Sha256::digest(bytes);
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// The keys that determine a [`crate::Layout`] start with one of these.
@@ -68,8 +67,8 @@ const LAYOUT_KEYS: [&str; 15] = [
 
 /// The lines without comments and spacing.
 pub(crate) fn lines(file: &[u8]) -> Vec<String> {
-    let text = String::from_utf8_lossy(file);
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let text = crate::decode(file);
+    let lines = text.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| line.split_whitespace().collect())

@@ -100,7 +100,7 @@ impl Edit {
         sealed_key: &[u8; 48],
     ) -> Vec<&'static str> {
         if let Some(witness) = self.section("witness") {
-            let sealed_key = sealed_key.map(|byte| format!("{byte:02x}")).concat();
+            let sealed_key = hex::encode(sealed_key);
             set(witness, "address", host.into());
             set(witness, "port", i64::from(port).into());
             set(witness, "id", format!("{id:032x}").into());

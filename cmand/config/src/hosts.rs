@@ -14,7 +14,7 @@ const PATH: &str = "/etc/hosts";
 /// The rest of a sentence that says why the name has none.
 pub fn resolve(name: &str) -> Result<IpAddr, String> {
     let hosts = std::fs::read(PATH).unwrap_or_default();
-    find(&String::from_utf8_lossy(&hosts), name)
+    find(&crate::decode(&hosts), name)
 }
 
 /// Loopback addresses do not count: installers give one to the machine's own name.

@@ -28,6 +28,7 @@ mod storage;
 mod watchdog;
 mod witness;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -546,7 +547,7 @@ pub fn load_text(path: &Path) -> Result<(Config, String), LoadError> {
         path: path.to_owned(),
         mistakes,
     };
-    let text = decode(bytes).map_err(|mistake| wrong(vec![mistake]))?;
+    let text = utf8(bytes).map_err(|mistake| wrong(vec![mistake]))?;
     let config = parse(&text).map_err(wrong)?;
     if config.has_secrets() && mode & FOR_OTHERS != 0 {
         let path = path.to_owned();
@@ -555,26 +556,22 @@ pub fn load_text(path: &Path) -> Result<(Config, String), LoadError> {
     Ok((config, text))
 }
 
-/// The text of a file, which TOML wants in UTF-8.
-fn decode(bytes: Vec<u8>) -> Result<String, ConfigError> {
-    let wrong = |line, what, from| ConfigError {
-        line,
-        message: format!("{what}; save the file as UTF-8, or convert it: iconv -f {from} -t UTF-8"),
-    };
-    let wide = match bytes[..] {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
-        [1..=255, 0, ..] => Some("UTF-16LE"),
-        [0, 1..=255, ..] => Some("UTF-16BE"),
-        _ => None,
-    };
-    if let Some(encoding) = wide {
-        return Err(wrong(1, "the file is encoded in UTF-16", encoding));
-    }
+/// The nodes replicate and compare `cluster.toml` byte for byte, so it is not [`decode`]d.
+fn utf8(bytes: Vec<u8>) -> Result<String, ConfigError> {
     String::from_utf8(bytes).map_err(|error| {
         let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = good.split(|byte| *byte == b'\n').count();
-        wrong(line, "invalid UTF-8, possibly Latin-1", "LATIN1")
+        ConfigError {
+            line: good.split(|byte| *byte == b'\n').count(),
+            message: "invalid UTF-8; save the file as UTF-8, or convert it with iconv".to_owned(),
+        }
     })
+}
+
+/// The text of a file that a person has saved: UTF-8, or what its byte-order mark says.
+/// Undecodable bytes become U+FFFD.
+#[must_use]
+pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(bytes).0
 }
 
 #[cfg(test)]

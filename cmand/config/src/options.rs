@@ -42,7 +42,7 @@ pub struct Options {
 
 /// A line that is no option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} is not name=value")]
+#[error("line {line} is not name=value in UTF-8")]
 pub struct OptionsError {
     /// Number of the line, from 1. Its content is not repeated: it may be secret.
     pub line: usize,
@@ -123,9 +123,9 @@ impl Options {
     ///
     /// # Errors
     /// The first line that is none of these; nothing was added then.
-    pub fn add_secret_lines(&mut self, text: &str) -> Result<(), OptionsError> {
+    pub fn add_secret_lines(&mut self, file: &[u8]) -> Result<(), OptionsError> {
         let mut read = Vec::new();
-        for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        for (at, line) in crate::decode(file).lines().enumerate() {
             let line = line.trim_start().trim_end_matches('\r');
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -133,9 +133,8 @@ impl Options {
             let error = OptionsError { line: at + 1 };
             let (name, value) = line
                 .split_once('=')
-                .filter(|(name, value)| {
-                    is_one_option(name.trim(), value) && line.len() <= LINE_LIMIT
-                })
+                .filter(|(name, value)| is_one_option(name.trim(), value))
+                .filter(|_| line.len() <= LINE_LIMIT && !line.contains(char::REPLACEMENT_CHARACTER))
                 .ok_or(error)?;
             let is_spaced = name.ends_with(char::is_whitespace);
             let value = Value {
@@ -347,10 +346,10 @@ mod tests {
     fn no_option_replaces_the_action() {
         let mut options = Options::default();
         options
-            .add_secret_lines("action=on\noption=status\nplug=1\n")
+            .add_secret_lines(b"action=on\noption=status\nplug=1\n")
             .unwrap();
         assert_eq!(options.lines_with("off"), "plug=1\naction=off\n");
-        assert!(options.add_secret_lines("x=1\raction=status\n").is_err());
+        assert!(options.add_secret_lines(b"x=1\raction=status\n").is_err());
     }
 
     #[test]
@@ -366,7 +365,7 @@ mod tests {
     fn a_file_of_options_is_read_whole_or_not_at_all() {
         let mut options = Options::default();
         let text = "# power of rack 4\n\nusername = admin\npassword=a=b c\r\n";
-        options.add_secret_lines(text).unwrap();
+        options.add_secret_lines(text.as_bytes()).unwrap();
         assert_eq!(options.lines(), "password=a=b c\nusername=admin\n");
         assert_eq!(options.open("username"), None, "all of it is secret");
         options.set("ssl", "1", true);
@@ -377,7 +376,7 @@ mod tests {
             "switches are left alone"
         );
         let mut none = Options::default();
-        let error = none.add_secret_lines("a=1\nhunter2\n").unwrap_err();
+        let error = none.add_secret_lines(b"a=1\nhunter2\n").unwrap_err();
         assert_eq!(error, OptionsError { line: 2 });
         assert!(!error.to_string().contains("hunter2"));
         assert_eq!(none, Options::default());
@@ -387,7 +386,7 @@ mod tests {
     fn a_secrets_file_is_read_as_typed_or_questioned() {
         let read = |text: &str| {
             let mut options = Options::default();
-            options.add_secret_lines(text).unwrap();
+            options.add_secret_lines(text.as_bytes()).unwrap();
             options
         };
         for text in ["\u{feff}password=x y", "  # note\n\tpassword = x y \r\n"] {

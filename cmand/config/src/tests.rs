@@ -599,19 +599,11 @@ fn addresses_and_names_that_could_mean_another_machine_are_refused() {
 
 #[test]
 fn another_encoding_is_named_with_its_line_and_the_remedy() {
-    for (bytes, line, from) in [
-        (&b"[cluster]\n# M\xfcller\n"[..], 2, "LATIN1"),
-        (b"\xff\xfe[\0", 1, "UTF-16"),
-        (b"[\0c\0", 1, "UTF-16LE"),
-        (b"\0[\0c", 1, "UTF-16BE"),
-    ] {
-        let mistake = decode(bytes.to_vec()).unwrap_err();
+    for (bytes, line) in [(&b"[cluster]\n# M\xfcller\n"[..], 2), (b"\xff\xfe[\0", 1)] {
+        let mistake = utf8(bytes.to_vec()).unwrap_err();
         assert_eq!(mistake.line, line);
-        assert!(
-            mistake.message.contains(&format!("-f {from} ")),
-            "{mistake}"
-        );
+        assert!(mistake.message.contains("as UTF-8"), "{mistake}");
     }
     let of_windows = format!("\u{feff}{}", GOOD.replace('\n', "\r\n"));
-    assert_eq!(parse(&decode(of_windows.into()).unwrap()), parse(GOOD));
+    assert_eq!(parse(&utf8(of_windows.into()).unwrap()), parse(GOOD));
 }

@@ -147,16 +147,14 @@ fn hex<const N: usize>(
     mistakes: &mut ErrorCollector<'_>,
 ) -> Option<[u8; N]> {
     let text = section.required::<String>(key, mistakes)?;
-    let digits: Option<Vec<u32>> = text.value.chars().map(|c| c.to_digit(16)).collect();
-    let Some(digits) = digits.filter(|digits| digits.len() == 2 * N) else {
+    let mut bytes = [0; N];
+    if hex::decode_to_slice(&text.value, &mut bytes).is_err() {
         let remedy = "`cman_tool witness add` writes it";
         let message = format!("{key} must have {} hexadecimal digits; {remedy}", 2 * N);
         mistakes.add(&text.at, message);
         return None;
-    };
-    Some(std::array::from_fn(|at| {
-        (digits[2 * at] << 4 | digits[2 * at + 1]) as u8
-    }))
+    }
+    Some(bytes)
 }
 
 fn heuristics(

@@ -22,7 +22,7 @@ pub(crate) fn read(directory: &Path) -> LocalFiles {
                 .filter(|path| path.is_file())
             {
                 match std::fs::read(&path) {
-                    Ok(bytes) => parse(&path, &String::from_utf8_lossy(&bytes), &mut files),
+                    Ok(bytes) => parse(&path, &bytes, &mut files),
                     Err(error) => files.error = unreadable(&path, error),
                 }
             }
@@ -36,8 +36,8 @@ pub(crate) fn read(directory: &Path) -> LocalFiles {
     files
 }
 
-fn parse(path: &Path, text: &str, files: &mut LocalFiles) {
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+fn parse(path: &Path, file: &[u8], files: &mut LocalFiles) {
+    for (number, line) in (1..).zip(cluster_rt::config::decode(file).lines().map(str::trim)) {
         let is_bracket = line == "}" || line.strip_suffix('{').map(str::trim) == Some("uidgid");
         if !line.is_empty() && !line.starts_with('#') && !is_bracket && grant(line, files).is_none()
         {
@@ -70,7 +70,7 @@ mod tests {
     fn names_and_numbers_grant_access_and_errors_name_their_line() {
         let text = "\u{feff}# uid: 5\r\nuidgid{\r\n\tuid : root\r\n uid: no one\r\n gid:77 \r\n}";
         let mut files = LocalFiles::default();
-        parse(Path::new("app"), text, &mut files);
+        parse(Path::new("app"), text.as_bytes(), &mut files);
         assert_eq!((files.uids, files.gids), ([0].into(), [77].into()));
         assert!(files.error.unwrap().starts_with("app: line 4: "));
     }

@@ -22,7 +22,6 @@ pub use sections::Row;
 pub use sections::Section;
 pub use text::Text;
 pub use text::Tone;
-pub use text::escape;
 
 /// The cluster as one node sees it.
 #[derive(Debug)]

@@ -35,6 +35,7 @@ pub mod stand_in;
 pub mod state_writer;
 #[cfg(feature = "daemon")]
 mod stream;
+pub mod text;
 pub mod udp;
 #[cfg(feature = "daemon")]
 pub mod watch;

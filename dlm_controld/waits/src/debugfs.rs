@@ -307,14 +307,12 @@ fn head(line: &str) -> anyhow::Result<(Vec<&str>, Name)> {
             name_hex: None,
         },
         Some("hex") => {
-            let bytes = text.split(' ').map(|byte| u8::from_str_radix(byte, 16));
-            let bytes = bytes
-                .collect::<Result<Vec<u8>, _>>()
-                .context("invalid hex resource name")?;
+            let digits = text.replace(' ', "");
+            let bytes = hex::decode(&digits).context("invalid hex resource name")?;
             Name {
                 length,
                 name: String::from_utf8_lossy(&bytes).into_owned(),
-                name_hex: Some(text.replace(' ', "")),
+                name_hex: Some(digits),
             }
         }
         Some(_) | None => bail!("the resource name is neither text nor hex"),

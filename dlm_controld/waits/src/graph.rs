@@ -125,16 +125,11 @@ fn resource(entry: &Entry, details: &AllDetails) -> Resource {
         .find(|(lockspace, object, _)| {
             target.object.as_ref() == Some(object) && lockspace == entry.lockspace
         });
-    let hex = || {
-        target
-            .name
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
-    };
     Resource {
         name: String::from_utf8_lossy(&target.name).into_owned(),
-        name_hex: str::from_utf8(&target.name).is_err().then(hex),
+        name_hex: str::from_utf8(&target.name)
+            .is_err()
+            .then(|| hex::encode(&target.name)),
         description: target.description.clone(),
         inode: match target.object {
             Some(Object::Inode(inode)) => Some(inode),

@@ -113,11 +113,10 @@ fn node(number: i32, own: NodeId) -> Option<NodeId> {
 }
 
 fn name(name: debugfs::Name) -> Vec<u8> {
-    let Some(hex) = name.name_hex else {
-        return name.name.into_bytes();
-    };
-    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    (0..hex.len()).step_by(2).filter_map(byte).collect()
+    match name.name_hex {
+        Some(digits) => hex::decode(digits).unwrap_or_default(),
+        None => name.name.into_bytes(),
+    }
 }
 
 fn convert(lock: &debugfs::Lock, own: NodeId, is_master: bool, now_ns: u64) -> Lock {

@@ -136,9 +136,9 @@ fn a_chain_is_followed_across_nodes_threads_queues_and_lockspaces() {
     cluster.space(3, "fs").posix.push(wait);
     let expected = [
         "n1 pid 10 blocks:",
-        " n2 pid 20 (db) waits 5.0 s for EX on \"a\" in web; held PR by n1 pid 10",
-        "  n3 pid 30 waits 1 min 1 s for WR on bytes 0-9 of inode 7 in fs; held WR by n2 pid 20",
-        "  n3 pid 31 waits 5.0 s for PR on \"a\" in web; queued behind EX of n2 pid 20 (db)",
+        " n2 pid 20 (db) waits 5 s for EX on \"a\" in web; held PR by n1 pid 10",
+        "  n3 pid 30 waits 61 s for WR on bytes 0-9 of inode 7 in fs; held WR by n2 pid 20",
+        "  n3 pid 31 waits 5 s for PR on \"a\" in web; queued behind EX of n2 pid 20 (db)",
     ];
     let mut report = cluster.findings.report();
     assert_eq!(lines(&report), expected);
@@ -159,7 +159,7 @@ fn a_cycle_includes_neither_its_dependents_nor_sibling_threads() {
     assert_eq!(cluster.findings.report().cycles, [[0, 1]]);
     let expected = [
         "possible deadlock: n1 pid 10, n2 pid 20",
-        " n1 pid 10 waits 5.0 s to convert PR to EX on \"a\" in web; held PR by n2 pid 20",
+        " n1 pid 10 waits 5 s to convert PR to EX on \"a\" in web; held PR by n2 pid 20",
     ];
     assert_eq!(cluster.tree()[..2], expected);
 }
@@ -172,7 +172,7 @@ fn a_wait_on_a_dead_master_is_shown_below_the_failed_fencing() {
     cluster.findings.missing.insert(NodeId(3), "did not answer");
     let mut expected = [
         "no blocker reported by master n3:",
-        " n1 pid 10 waits 5.0 s for EX on \"a\" in web",
+        " n1 pid 10 waits 5 s for EX on \"a\" in web",
         "n3: did not answer",
     ];
     assert_eq!(cluster.tree(), expected);
@@ -219,7 +219,7 @@ fn glocks_replace_the_threads_that_made_the_dlm_requests() {
     let expected = [
         "n1 pid 11 blocks:",
         " n1 pid 10 waits for EX on GFS2 resource group 17 in web; held EX by n1 pid 11",
-        "  n2 pid 20 waits 5.0 s for PR on GFS2 inode 42 (/w/f) in web; held EX by n1 pid 10",
+        "  n2 pid 20 waits 5 s for PR on GFS2 inode 42 (/w/f) in web; held EX by n1 pid 10",
     ];
     assert_eq!(cluster.tree(), expected);
 }

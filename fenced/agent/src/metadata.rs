@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use quick_xml::Reader;
-use quick_xml::XmlVersion;
-use quick_xml::escape::unescape;
-use quick_xml::events::BytesStart;
-use quick_xml::events::Event;
+use roxmltree::Document;
+use roxmltree::Node;
+use roxmltree::ParsingOptions;
 
 use cluster_rt::config::Action;
 use cluster_rt::config::Options;
@@ -89,51 +87,27 @@ impl Metadata {
     /// [`MetadataError::Form`].
     pub fn parse(text: &str) -> Result<Self, MetadataError> {
         let form = |error: &dyn std::fmt::Display| MetadataError::Form(error.to_string());
-        let mut reader = Reader::from_str(text);
-        let mut metadata = Self::default();
-        let mut parameter: Option<String> = None;
-        let (mut is_agent, mut is_about) = (false, false);
-        loop {
-            match reader.read_event().map_err(|error| form(&error))? {
-                Event::Start(element) | Event::Empty(element) => {
-                    let name = element.name();
-                    is_about = name.as_ref() == "shortdesc";
-                    match name.as_ref() {
-                        "resource-agent" => {
-                            is_agent = true;
-                            metadata.about = attribute(&element, "shortdesc").unwrap_or_default();
-                        }
-                        "parameter" => parameter = metadata.add_parameter(&element),
-                        "content" => metadata.add_content(parameter.as_deref(), &element),
-                        "action" => metadata.add_action(&element),
-                        _ => {}
-                    }
-                }
-                Event::End(element) => {
-                    is_about = false;
-                    if element.name().as_ref() == "parameter" {
-                        parameter = None;
-                    }
-                }
-                Event::Text(text) if is_about => metadata.say(parameter.as_deref(), &text),
-                Event::GeneralRef(name) if is_about => {
-                    // Names of characters come by themselves.
-                    let name = format!("&{};", &*name);
-                    let text = unescape(&name).map_err(|error| form(&error))?;
-                    metadata.say(parameter.as_deref(), &text);
-                }
-                Event::Eof => break,
-                Event::Text(_)
-                | Event::CData(_)
-                | Event::Comment(_)
-                | Event::Decl(_)
-                | Event::PI(_)
-                | Event::DocType(_)
-                | Event::GeneralRef(_) => {}
-            }
-        }
-        if !is_agent {
+        let options = ParsingOptions {
+            allow_dtd: true,
+            ..ParsingOptions::default()
+        };
+        // A script may print other lines before the document.
+        let xml = &text[text.find('<').unwrap_or_default()..];
+        let document = Document::parse_with_options(xml, options).map_err(|error| form(&error))?;
+        let root = document.root_element();
+        if !root.has_tag_name(ROOT) {
             return Err(form(&format_args!("the element {ROOT} is missing")));
+        }
+        let mut metadata = Self {
+            about: root.attribute("shortdesc").unwrap_or_default().to_owned(),
+            ..Self::default()
+        };
+        for element in root.descendants() {
+            match (element.tag_name().name(), element.attribute("name")) {
+                ("parameter", Some(name)) => metadata.add_parameter(name, element),
+                ("action", Some(name)) => metadata.add_action(name, element),
+                _ => {}
+            }
         }
         if metadata.actions.is_empty() {
             return Err(form(&"it lists no actions"));
@@ -141,36 +115,22 @@ impl Metadata {
         Ok(metadata)
     }
 
-    fn add_parameter(&mut self, element: &BytesStart<'_>) -> Option<String> {
-        let name = normal(&attribute(element, "name")?);
+    fn add_parameter(&mut self, name: &str, element: Node<'_, '_>) {
+        let child = |tag: &str| element.children().find(|child| child.has_tag_name(tag));
+        let default = child("content").and_then(|content| content.attribute("default"));
+        let about = child("shortdesc").and_then(|about| about.text());
         let parameter = Parameter {
             // The new name of a deprecated one is asked for instead.
             is_required: is_set(element, "required") && !is_set(element, "deprecated"),
             is_deprecated: is_set(element, "deprecated"),
-            obsoletes: attribute(element, "obsoletes").map(|name| normal(&name)),
-            ..Parameter::default()
+            default: default.map(str::to_owned),
+            obsoletes: element.attribute("obsoletes").map(normal),
+            about: about.unwrap_or_default().to_owned(),
         };
-        self.parameters.insert(name.clone(), parameter);
-        Some(name)
+        self.parameters.insert(normal(name), parameter);
     }
 
-    fn add_content(&mut self, parameter: Option<&str>, element: &BytesStart<'_>) {
-        if let Some(parameter) = parameter.and_then(|name| self.parameters.get_mut(name)) {
-            parameter.default = attribute(element, "default");
-        }
-    }
-
-    /// Appends text to a parameter's description.
-    fn say(&mut self, parameter: Option<&str>, text: &str) {
-        if let Some(parameter) = parameter.and_then(|name| self.parameters.get_mut(name)) {
-            parameter.about.push_str(text);
-        }
-    }
-
-    fn add_action(&mut self, element: &BytesStart<'_>) {
-        let Some(name) = attribute(element, "name") else {
-            return;
-        };
+    fn add_action(&mut self, name: &str, element: Node<'_, '_>) {
         let name = name.to_ascii_lowercase();
         if [Action::On.name(), ENABLE].contains(&name.as_str()) {
             self.unfencing = Unfencing {
@@ -336,14 +296,8 @@ impl Metadata {
     }
 }
 
-fn attribute(element: &BytesStart<'_>, name: &str) -> Option<String> {
-    let attribute = element.try_get_attribute(name).ok()??;
-    let value = attribute.normalized_value(XmlVersion::Implicit1_0).ok()?;
-    Some(value.into_owned())
-}
-
-fn is_set(element: &BytesStart<'_>, name: &str) -> bool {
-    attribute(element, name).as_deref() == Some("1")
+fn is_set(element: Node<'_, '_>, name: &str) -> bool {
+    element.attribute(name) == Some("1")
 }
 
 #[cfg(test)]
@@ -479,6 +433,13 @@ mod tests {
             complaints[1].contains("needs the option \"ip\""),
             "{complaints:?}"
         );
+    }
+
+    #[test]
+    fn a_banner_and_a_document_type_are_accepted() {
+        let typed = POWER.replace("?>", "?><!DOCTYPE resource-agent SYSTEM 'ra-api-1.dtd'>");
+        let parsed = Metadata::parse(&format!("fence_demo 1.0\n\n{typed}"));
+        assert_eq!(parsed.unwrap(), Metadata::parse(POWER).unwrap());
     }
 
     #[test]

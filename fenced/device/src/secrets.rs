@@ -127,9 +127,9 @@ fn add_file(
     let read = || {
         let file = fs::File::open(path)?;
         let mode = file.metadata()?.mode() & 0o7777;
-        let mut text = String::new();
-        file.take(OPTIONS_LIMIT).read_to_string(&mut text)?;
-        Ok((text, mode))
+        let mut bytes = Vec::new();
+        file.take(OPTIONS_LIMIT).read_to_end(&mut bytes)?;
+        Ok((bytes, mode))
     };
     let path = path.to_owned();
     match read() {
@@ -143,8 +143,8 @@ fn add_file(
             path,
             mode,
         }),
-        Ok((text, _)) => options
-            .add_secret_lines(&text)
+        Ok((bytes, _)) => options
+            .add_secret_lines(&bytes)
             .map_err(|source| SecretsError::Form {
                 device: device(),
                 path,

@@ -15,7 +15,6 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::sync::mpsc::Receiver;
 
-use quick_xml::events::Event;
 use serde_json::Value;
 use serde_json::json;
 
@@ -153,18 +152,11 @@ fn the_metadata_is_xml_and_names_every_action() {
     let output = agent("action=metadata\n");
     assert_eq!(output.status.code(), Some(0));
     let xml = String::from_utf8(output.stdout).unwrap();
-    let mut reader = quick_xml::Reader::from_str(&xml);
-    let mut actions = Vec::new();
-    let mut event = reader.read_event().unwrap();
-    while event != Event::Eof {
-        if let Event::Empty(tag) = &event
-            && tag.name().as_ref() == "action"
-        {
-            let name = tag.try_get_attribute("name").unwrap().unwrap();
-            actions.push(name.value.into_owned());
-        }
-        event = reader.read_event().unwrap();
-    }
+    let document = roxmltree::Document::parse(&xml).unwrap();
+    let actions = document
+        .descendants()
+        .filter(|it| it.has_tag_name("action"));
+    let actions = Vec::from_iter(actions.filter_map(|it| it.attribute("name")));
     let expected = [
         "on",
         "off",

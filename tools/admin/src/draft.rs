@@ -18,6 +18,8 @@ use cmand_config as config;
 use cmand_config::Edit;
 use cmand_config::Node;
 use cmand_config::stock_timing;
+use toml_writer::ToTomlValue;
+use toml_writer::TomlStringBuilder;
 use witness_core::Enrolment;
 use witness_core::escrow;
 
@@ -157,9 +159,8 @@ pub(crate) struct NewNode {
     pub(crate) is_guest: bool,
 }
 
-/// A JSON string without control characters is a TOML string.
 fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    TomlStringBuilder::new(text).as_basic().to_toml_value()
 }
 
 /// The options for one device. Its own override those for all.

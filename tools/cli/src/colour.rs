@@ -2,8 +2,10 @@
 //! Colour for the few words that carry a verdict. The words alone must say the same.
 
 use std::io;
-use std::io::IsTerminal;
 use std::io::Write;
+
+use anstyle::AnsiColor;
+use anstyle::Style;
 
 /// How good the state is that a word names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,17 +19,14 @@ pub enum Colour {
 }
 
 impl Colour {
-    /// The escape sequence that switches to it.
-    pub(crate) fn sequence(self) -> &'static str {
+    pub(crate) fn style(self) -> Style {
         match self {
-            Self::Green => "\x1b[32m",
-            Self::Yellow => "\x1b[1;33m",
-            Self::Red => "\x1b[1;31m",
+            Self::Green => AnsiColor::Green.on_default(),
+            Self::Yellow => AnsiColor::Yellow.on_default().bold(),
+            Self::Red => AnsiColor::Red.on_default().bold(),
         }
     }
 }
-
-pub(crate) const RESET: &str = "\x1b[0m";
 
 /// An output that may show colours.
 pub trait Screen: Write {
@@ -38,10 +37,3 @@ pub trait Screen: Write {
 }
 
 impl Screen for Vec<u8> {}
-
-/// Whether standard output is a terminal whose user wants colour; see <https://no-color.org>.
-pub(crate) fn is_wanted() -> bool {
-    let is_declined = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
-    io::stdout().is_terminal() && !is_declined && !is_dumb
-}

@@ -10,11 +10,11 @@ mod failure;
 pub mod fencing;
 mod local_time;
 pub mod schema;
+mod table;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod troubles;
 
-use std::borrow::Cow;
 use std::error::Error;
 use std::ffi::OsString;
 use std::io;
@@ -23,20 +23,26 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::process::ExitCode;
 
+use anstream::AutoStream;
+use anstream::ColorChoice;
 use clap::Arg;
 use clap::Command;
 use clap::Parser;
 use clap_complete::Shell;
 use cluster_rt::exit;
+use cluster_rt::text;
 use serde::Serialize;
 
 pub use choose::choose;
+pub use cluster_rt::text::one_line;
 pub use colour::Colour;
 pub use colour::Screen;
 pub use failure::Advise;
 pub use failure::Failure;
 pub use failure::describe;
 pub use local_time::local_time;
+pub use table::Cell;
+pub use table::Table;
 
 /// Commands of the field's tools that are not there: their names, and what to use instead. The
 /// manual page says the same.
@@ -64,8 +70,8 @@ pub fn main_with_usage_statuses<T: Parser>(
 
 /// Prints an answer as JSON, and a new line.
 pub fn json<T: Serialize + ?Sized>(out: &mut impl Write, answer: &T) -> anyhow::Result<()> {
-    let text = terminal_safe_json(&serde_json::to_string_pretty(answer)?);
-    Ok(writeln!(out, "{text}")?)
+    let json = serde_json::to_string_pretty(answer)?;
+    Ok(writeln!(out, "{}", text::printable_source(&json))?)
 }
 
 /// Prints the completions of the tool for a shell.
@@ -177,7 +183,7 @@ fn has_value(command: &Command, is_meant: &impl Fn(&Arg) -> bool) -> bool {
         || commands.any(|command| has_value(command, is_meant))
 }
 
-/// Standard output.
+/// Standard output, without what a terminal takes for commands.
 ///
 /// The reader may stop when it has seen enough, as `head` does: further output is dropped, and the
 /// work goes on.
@@ -218,7 +224,11 @@ impl Output {
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.is_read {
-            let written = self.out.write_all(&plain(bytes));
+            let written = bytes.utf8_chunks().try_for_each(|chunk| {
+                let valid = text::printable(chunk.valid());
+                self.out.write_all(valid.as_bytes())?;
+                self.out.write_all(chunk.invalid())
+            });
             self.or_dropped(written)?;
         }
         Ok(bytes.len())
@@ -232,11 +242,11 @@ impl Write for Output {
 
 impl Screen for Output {
     fn paint(&mut self, colour: Colour, text: &str) -> io::Result<()> {
-        if !colour::is_wanted() {
+        if AutoStream::choice(&self.out) == ColorChoice::Never {
             return self.write_all(text.as_bytes());
         }
-        let painted = format!("{}{}{}", colour.sequence(), one_line(text), colour::RESET);
-        let written = self.out.write_all(painted.as_bytes());
+        let style = colour.style();
+        let written = write!(self.out, "{style}{}{style:#}", one_line(text));
         self.or_dropped(written)
     }
 }
@@ -264,55 +274,9 @@ pub fn explain(error: &(dyn Error + 'static)) -> String {
 /// Writes to standard error. When that cannot be written to, nobody can be told.
 pub fn tell(text: &str) {
     let mut out = io::stderr().lock();
-    let _ = out.write_all(&plain(text.as_bytes())).and(out.flush());
-}
-
-/// Escapes all control characters, so that foreign text cannot begin a line of its own.
-pub fn one_line(text: &str) -> String {
-    let escaped = String::from_utf8_lossy(&plain(text.as_bytes())).into_owned();
-    escaped.replace('\n', "\\n").replace('\t', "\\t")
-}
-
-/// Escapes the control characters that JSON permits in strings. [`Output`] would otherwise escape
-/// them in a way that is not JSON.
-pub fn terminal_safe_json(json: &str) -> String {
-    let mut safe = String::with_capacity(json.len());
-    for character in json.chars() {
-        match character {
-            '\u{7f}'..='\u{9f}' => safe += &format!("\\u{:04x}", u32::from(character)),
-            _ => safe.push(character),
-        }
-    }
-    safe
-}
-
-/// Text without what a terminal takes for commands: names come from programs and other nodes.
-fn plain(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let is_command = |at: usize| match bytes[at] {
-        b'\n' | b'\t' => false,
-        // The second half of the control characters, as UTF-8 has them.
-        0xc2 => bytes
-            .get(at + 1)
-            .is_some_and(|next| matches!(next, 0x80..=0x9f)),
-        byte => byte.is_ascii_control(),
-    };
-    if !(0..bytes.len()).any(is_command) {
-        return Cow::Borrowed(bytes);
-    }
-    let mut shown = Vec::with_capacity(bytes.len() + 16);
-    let mut at = 0;
-    while at < bytes.len() {
-        let length = if bytes[at] == 0xc2 { 2 } else { 1 };
-        if is_command(at) {
-            let escaped = bytes[at..at + length].iter();
-            shown.extend(escaped.flat_map(|byte| format!("\\x{byte:02x}").into_bytes()));
-            at += length;
-        } else {
-            shown.push(bytes[at]);
-            at += 1;
-        }
-    }
-    Cow::Owned(shown)
+    let _ = out
+        .write_all(text::printable(text).as_bytes())
+        .and(out.flush());
 }
 
 #[cfg(test)]
@@ -367,13 +331,5 @@ mod tests {
                 .collect();
             assert_eq!(arguments.join(" "), expected);
         }
-    }
-
-    #[test]
-    fn a_terminal_is_given_no_commands() {
-        let shown = |text: &str| String::from_utf8(plain(text.as_bytes()).into_owned()).unwrap();
-        assert_eq!(shown("é \t£ ü\n"), "é \t£ ü\n");
-        assert_eq!(shown("\u{1b}[2J\r\u{7f}"), "\\x1b[2J\\x0d\\x7f");
-        assert_eq!(shown("a\u{9b}2J\u{a0}"), "a\\xc2\\x9b2J\u{a0}");
     }
 }

@@ -21,7 +21,8 @@ pub(crate) fn run(options: &Options, follow: bool, out: &mut Output) -> anyhow::
     while out.is_read() {
         for entry in stream.poll() {
             if options.json {
-                let line = cluster_cli::terminal_safe_json(&serde_json::to_string(&entry)?);
+                let json = serde_json::to_string(&entry)?;
+                let line = cluster_rt::text::printable_source(&json);
                 writeln!(out, "{line}")?;
                 continue;
             }

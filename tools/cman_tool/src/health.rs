@@ -133,7 +133,7 @@ mod tests {
         let text = String::from_utf8(out).unwrap();
         assert_eq!(
             text.lines().nth(2),
-            Some(r"  a\x7cb=1\nCLUSTER OK\x1b\xc2\x9b")
+            Some(r"  a\x7cb=1\nCLUSTER OK\u{1b}\u{9b}")
         );
         assert!(
             text.contains(r#""a|b=1\nCLUSTER OK\u001b\u009b""#),

@@ -3,7 +3,12 @@
 
 use std::io::Write;
 
+use anyhow::Context;
+use anyhow::Result;
 use clap::Command;
+use cluster_cli::Cell;
+use cluster_cli::Table;
+use cluster_rt::exit;
 
 /// A common command, as it would be typed.
 pub(crate) struct Example {
@@ -97,28 +102,38 @@ Exit status:
 
 /// The template of `--help`.
 pub(crate) fn common() -> String {
-    let examples = COMMON.iter().flat_map(|(_, examples)| *examples);
-    let width = examples.map(|example| example.line.len()).max();
-    let width = width.unwrap_or_default();
-    let mut text = HEAD.to_owned();
+    let mut table = Table::default();
     for (task, examples) in COMMON {
-        text += &format!("\n{task}:\n");
+        table.push(["".into()]);
+        table.push([format!("{task}:").into()]);
         for Example { line, effect } in examples {
-            text += &format!("  cman_tool {line:width$}  {effect}\n");
+            table.push(["", &format!("cman_tool {line}"), effect].map(Cell::from));
         }
     }
-    text + OPTIONS
+    let mut list = Vec::new();
+    // Writing to a vector cannot fail.
+    let _ = table.write(&mut list);
+    format!("{HEAD}{}{OPTIONS}", String::from_utf8_lossy(&list))
         + "\n`cman_tool help --all` lists all commands, and `cman_tool COMMAND --help` explains \
            one.\n"
 }
 
-/// Whether the command line is `help --all`. clap's own `help` command cannot have options.
-pub(crate) fn is_all_wanted() -> bool {
-    std::env::args_os().skip(1).eq(["help", "--all"])
+/// Writes the answer to `help COMMAND`.
+pub(crate) fn explain(out: &mut impl Write, mut tool: Command, words: &[String]) -> Result<u8> {
+    tool.build();
+    let mut command = &mut tool;
+    for word in words {
+        let found = command.find_subcommand_mut(word);
+        command = found.with_context(|| {
+            format!("there is no command {word}; `cman_tool help --all` lists them")
+        })?;
+    }
+    write!(out, "{}", command.render_long_help())?;
+    Ok(exit::OK)
 }
 
 /// Writes the answer to `help --all`.
-pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> std::io::Result<()> {
+pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> Result<u8> {
     let mut rest = Vec::from_iter(tool.get_subcommands());
     let mut text = HEAD.to_owned();
     for (task, names) in TASKS {
@@ -134,5 +149,6 @@ pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> std::io::Result<
     let help = tool
         .help_template(text + OPTIONS + EXIT_STATUS)
         .render_help();
-    write!(out, "{help}")
+    write!(out, "{help}")?;
+    Ok(exit::OK)
 }

@@ -30,6 +30,7 @@ use cluster_rt::stand_in;
 
 use crate::cmand;
 use crate::options::Options;
+use crate::system::systemctl;
 use hook::Hook;
 
 const DIRECTORY: &str = "/etc/cluster/hooks.d";
@@ -159,8 +160,7 @@ pub(crate) fn test_as_service() -> anyhow::Result<()> {
     let log = format!("/run/cman-hooks-test.{}", std::process::id());
     let mut command = Command::new(&tool);
     if Path::new("/run/systemd/system").exists() {
-        let query = ["show", "--property=DynamicUser,User", "cman-hooks"];
-        let user = String::from_utf8(Command::new("systemctl").args(query).output()?.stdout)?;
+        let user = systemctl(&["show", "--property=DynamicUser,User", "cman-hooks"])?;
         let errors = format!("StandardError=append:{log}");
         let properties = SERVICE.into_iter().chain(user.lines()).chain([&*errors]);
         // Unlike `--wait` and `--pipe`, this needs no D-Bus.

@@ -2,8 +2,10 @@
 //! `cman_tool links`: the state of each link to each node.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 
+use cluster_cli::Cell;
+use cluster_cli::Screen;
+use cluster_cli::Table;
 use cmand_client::Link;
 use cmand_client::LinkState;
 use cmand_client::Node;
@@ -47,7 +49,7 @@ pub(crate) fn of(nodes: &[Node]) -> Vec<NodeLinks> {
 }
 
 /// A heading for each link, then one line per node.
-pub(crate) fn render(out: &mut impl Write, nodes: &[NodeLinks]) -> std::io::Result<()> {
+pub(crate) fn render(out: &mut impl Screen, nodes: &[NodeLinks]) -> std::io::Result<()> {
     let mut by_link: BTreeMap<u8, Vec<(&str, &Link)>> = BTreeMap::new();
     for node in nodes {
         for link in &node.links {
@@ -57,24 +59,14 @@ pub(crate) fn render(out: &mut impl Write, nodes: &[NodeLinks]) -> std::io::Resu
                 .push((&node.name, link));
         }
     }
-    let mut name_width = 0;
-    let mut address_width = 0;
-    for (name, link) in by_link.values().flatten() {
-        name_width = name_width.max(name.len());
-        address_width = address_width.max(link.address.len());
-    }
-    for (number, links) in &by_link {
-        writeln!(out, "Link {number}")?;
+    let mut table = Table::default();
+    for (number, links) in by_link {
+        table.push([format!("Link {number}").into()]);
         for (name, link) in links {
-            let address = &link.address;
-            let state = describe(link);
-            writeln!(
-                out,
-                "  {name:name_width$}  {address:address_width$}  {state}"
-            )?;
+            table.push(["", name, &link.address, &describe(link)].map(Cell::from));
         }
     }
-    Ok(())
+    table.write(out)
 }
 
 fn describe(link: &Link) -> String {

@@ -20,14 +20,14 @@ use cmand_config::Config;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 
-use self::units::is_active;
-use self::units::is_enabled;
-use self::units::output;
-use self::units::systemctl;
 use crate::corosync::dlm_stonith;
 use crate::corosync::hazards;
 use crate::corosync::local::Local;
 use crate::corosync::start;
+use crate::system::is_active;
+use crate::system::is_enabled;
+use crate::system::output;
+use crate::system::systemctl;
 
 /// Lists the units that an interrupted run has stopped. A boot starts the enabled ones itself.
 const STOPPED: &str = "/run/cman_tool.migrate";

@@ -7,8 +7,10 @@
 use std::io;
 
 use anyhow::Result;
+use cluster_cli::Cell;
 use cluster_cli::Colour;
 use cluster_cli::Screen;
+use cluster_cli::Table;
 use cluster_cli::one_line;
 use cluster_observe::Snapshot;
 use cluster_observe::health;
@@ -143,23 +145,27 @@ pub(crate) fn node_table(out: &mut impl Screen, snapshot: &Snapshot) -> io::Resu
         Err(error) => return Err(io::Error::other(error.message.clone())),
     };
     let nodes = overview::nodes(snapshot);
-    let lengths = nodes.iter().map(|node| name(node).len());
-    let width = lengths.fold("Name".len(), usize::max);
-    writeln!(
-        out,
-        "{:width$}   Id  State         Votes  Addresses",
-        "Name"
-    )?;
+    let mut table = Table::default();
+    table.push([
+        "Name".into(),
+        Cell::right("Id"),
+        "State".into(),
+        Cell::right("Votes"),
+        "Addresses".into(),
+    ]);
     for (node, details) in nodes.iter().zip(&cmand.nodes) {
-        write!(out, "{:width$} {:>4}  ", name(node), node.id)?;
         let colour = match node.tone {
             Tone::Good => Colour::Green,
             Tone::Plain | Tone::Warn => Colour::Yellow,
             Tone::Bad => Colour::Red,
         };
-        out.paint(colour, &format!("{:12}", node.state))?;
-        let addresses = render::addresses_of(details).join(" ");
-        writeln!(out, "  {:>5}  {addresses}", details.votes)?;
+        table.push([
+            name(node).into(),
+            Cell::right(node.id),
+            Cell::painted(colour, node.state),
+            Cell::right(details.votes),
+            render::addresses_of(details).join(" ").into(),
+        ]);
     }
-    Ok(())
+    table.write(out)
 }

@@ -156,7 +156,7 @@ fn lock(fields: &[&str], name: &[u8]) -> anyhow::Result<Lock> {
         },
         master: number(11)?,
         name: text.into_owned(),
-        name_hex: (!plain).then(|| name.iter().map(|byte| format!("{byte:02x}")).collect()),
+        name_hex: (!plain).then(|| hex::encode(name)),
         raw: name.to_vec(),
     })
 }

@@ -97,14 +97,6 @@ pub(crate) fn ls(out: &mut impl Write, listed: &Listed, nodes: bool) -> std::io:
     Ok(())
 }
 
-/// Milliseconds as seconds, to a tenth where there is one.
-fn seconds(ms: u64) -> String {
-    match ms / 100 % 10 {
-        0 => format!("{} s", ms / 1000),
-        tenth => format!("{}.{tenth} s", ms / 1000),
-    }
-}
-
 /// Whether a device was asked last in vain.
 fn is_silent(device: &Device) -> bool {
     device.at != 0 && !device.answers

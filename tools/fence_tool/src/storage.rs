@@ -2,7 +2,6 @@
 //! `fence_tool storage`: shows the shared LUNs, and releases one that the cluster no longer uses.
 
 use std::io;
-use std::io::Write;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -11,7 +10,9 @@ use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
 use clap::Subcommand;
-use cluster_cli::one_line;
+use cluster_cli::Cell;
+use cluster_cli::Screen;
+use cluster_cli::Table;
 use cluster_cli::tell;
 use cluster_rt::stand_in;
 use cmand_client::BootId;
@@ -45,7 +46,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) fn run(&self, options: &Options, out: &mut impl Write) -> Result<()> {
+    pub(crate) fn run(&self, options: &Options, out: &mut impl Screen) -> Result<()> {
         match self {
             Self::Status => {
                 let storage = ask(options)?;
@@ -131,40 +132,24 @@ fn check_unused(options: &Options, id: &str) -> Result<()> {
     Ok(())
 }
 
-fn render(out: &mut impl Write, storage: &Storage) -> io::Result<()> {
-    let mut line = |indent: &str, text: String| writeln!(out, "{indent}{}", one_line(&text));
+fn render(out: &mut impl Screen, storage: &Storage) -> io::Result<()> {
+    let mut table = Table::default();
     if storage.luns.is_empty() {
-        line("", "no LUN is in use".to_owned())?;
+        table.push(["no LUN is in use".into()]);
     }
     for lun in &storage.luns {
         let users = Vec::from_iter(lun.users.iter().map(String::as_str)).join(", ");
-        line(
-            "",
-            format!(
-                "{}: {}",
-                lun.id,
-                if users.is_empty() { "no users" } else { &users }
-            ),
-        )?;
-        let width = lun.nodes.iter().map(|it| it.name.len()).max().unwrap_or(0);
+        let users = if users.is_empty() { "no users" } else { &users };
+        table.push([format!("{}: {users}", lun.id).into()]);
         for it in &lun.nodes {
-            line(
-                "  ",
-                format!("{:width$}  {}", it.name, describe(it, storage.reservations)),
-            )?;
+            table.push(["", &it.name, &describe(it, storage.reservations)].map(Cell::from));
         }
     }
     for it in &storage.problems {
-        line(
-            "",
-            format!(
-                "problem on {}: {}",
-                it.peer.as_deref().unwrap_or("this node"),
-                it.message
-            ),
-        )?;
+        let node = it.peer.as_deref().unwrap_or("this node");
+        table.push([format!("problem on {node}: {}", it.message).into()]);
     }
-    Ok(())
+    table.write(out)
 }
 
 fn describe(access: &Access, shows_key: bool) -> String {
@@ -196,7 +181,7 @@ mod tests {
             [
                 "naa.1: gfs2 a:b",
                 "  n1  key 0xa3effa0001367cc5  read 2 s ago  paths sda, sdb (down)",
-                r"problem on n2: a\x1b"
+                r"problem on n2: a\u{1b}"
             ]
         );
     }

@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 
+use cluster_rt::text::one_line;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -10,13 +11,6 @@ use super::document::Fate;
 use super::document::Form;
 use super::document::Item;
 use super::source::Place;
-
-/// Whether a character controls a terminal or an editor instead of being shown.
-pub(super) fn is_invisible(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
-        || matches!(c, '\u{2066}'..='\u{2069}' | '\u{feff}')
-}
 
 /// Something an operator should know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -50,17 +44,9 @@ impl Remarks {
     }
 
     fn add(&mut self, place: Place, text: &str, open: bool) {
-        let mut message = String::new();
-        for c in text.chars() {
-            if is_invisible(c) {
-                message.extend(c.escape_default());
-            } else {
-                message.push(c);
-            }
-        }
         let remark = Remark {
             place,
-            message,
+            message: one_line(text),
             open,
         };
         if !self.0.contains(&remark) {

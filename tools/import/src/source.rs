@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The input files: their encodings, places in them, and the error for one that cannot be parsed.
+//! The input files: their text, places in them, and the error for one that cannot be parsed.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -68,53 +68,12 @@ pub(super) struct Malformed {
 /// Undecodable bytes become U+FFFD. They are harmless in comments, and a translated value that
 /// has one becomes a TO DO.
 pub(super) fn decode(bytes: &[u8], origin: Origin) -> Result<String, Malformed> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
-        _ if declares_latin1(bytes) => bytes.iter().copied().map(char::from).collect(),
-        _ => utf8(bytes),
-    };
-    // DOS editors end a file with Ctrl-Z.
-    let text = text.trim_end_matches('\u{1a}');
-    let text = if text.contains('\n') {
-        text.replace("\r\n", "\n")
-    } else {
-        text.replace('\r', "\n")
-    };
+    let text = cmand_config::decode(bytes).replace("\r\n", "\n");
     match text.lines().position(|line| line.contains('\0')) {
         Some(index) => {
-            let message = "NUL byte: the file is damaged, or is not a text file";
+            let message = "NUL byte: the file is damaged, or must be converted to UTF-8 with iconv";
             Err(origin.at(index + 1).malformed(message))
         }
         None => Ok(text),
     }
-}
-
-fn utf8(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        match chunk.invalid() {
-            [] => {}
-            // A Latin-1 no-break space, which corosync accepts as indentation.
-            [0xa0] => text.push('\u{a0}'),
-            _ => text.push(char::REPLACEMENT_CHARACTER),
-        }
-    }
-    text
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    units.extend(rest.iter().map(|_| 0xfffd));
-    String::from_utf16_lossy(&units)
-}
-
-fn declares_latin1(bytes: &[u8]) -> bool {
-    let first = bytes.split(|byte| *byte == b'>').next().unwrap_or_default();
-    let first = String::from_utf8_lossy(first).to_ascii_lowercase();
-    let names = ["iso-8859-1\"", "iso-8859-1'", "latin1"];
-    first.starts_with("<?xml") && names.iter().any(|name| first.contains(name))
 }

@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Writes a [`Draft`] as a cluster.toml. Text from the input stays inside its string or comment.
 
+use cluster_rt::text::printable_source;
+use toml_writer::ToTomlValue;
+use toml_writer::TomlKeyBuilder;
+use toml_writer::TomlStringBuilder;
+
 use super::draft::Device;
 use super::draft::Draft;
 use super::draft::Method;
@@ -8,32 +13,20 @@ use super::draft::Node;
 use super::draft::Options;
 use super::draft::Table;
 use super::remarks::Remark;
-use super::remarks::is_invisible;
 
 /// Width of the text of comments.
 const WIDTH: usize = 96;
 
 /// A TOML string.
 pub(super) fn text(value: &str) -> String {
-    let mut quoted = String::from('"');
-    for c in value.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            _ if is_invisible(c) => quoted += &format!("\\u{:04x}", u32::from(c)),
-            _ => quoted.push(c),
-        }
-    }
-    quoted + "\""
+    printable_source(&TomlStringBuilder::new(value).as_basic().to_toml_value()).into_owned()
 }
 
 fn pairs(options: &Options) -> impl Iterator<Item = String> {
-    let is_bare = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    options.iter().map(move |(name, value)| {
-        if !name.is_empty() && name.chars().all(is_bare) {
-            format!("{name} = {}", text(value))
-        } else {
-            format!("{} = {}", text(name), text(value))
-        }
+    options.iter().map(|(name, value)| {
+        let bare = TomlKeyBuilder::new(name).as_unquoted();
+        let key = bare.map_or_else(|| text(name), |_| name.clone());
+        format!("{key} = {}", text(value))
     })
 }
 

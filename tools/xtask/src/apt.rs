@@ -5,7 +5,6 @@
 //! mirror is the one this machine already uses; a kernel counts only if image, headers and source
 //! have the same version.
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
@@ -19,15 +18,6 @@ pub(crate) const SUITE: &str = "trixie";
 
 /// The suite before [`SUITE`]. The packages install there too, and its kernel is tested.
 pub(crate) const OLDER_SUITE: &str = "bookworm";
-
-/// One archive of a sources file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Source {
-    /// Address of the archive.
-    pub uri: String,
-    /// Names of the suites that are taken from there, such as `trixie-updates`.
-    pub suites: Vec<String>,
-}
 
 /// The archives we need, by address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,70 +47,15 @@ impl Mirrors {
     }
 }
 
-/// Archives of a file, in either of the two formats of sources.list(5).
-pub(crate) fn parse_sources(text: &str) -> Vec<Source> {
-    if text.lines().any(|line| line.starts_with("URIs:")) {
-        text.split("\n\n")
-            .filter_map(parse_stanza)
-            .flatten()
-            .collect()
-    } else {
-        text.lines().filter_map(parse_line).collect()
-    }
-}
-
-fn parse_stanza(stanza: &str) -> Option<Vec<Source>> {
-    let field = |name: &str| {
-        stanza
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .map(|rest| {
-                rest.split_whitespace()
-                    .map(str::to_owned)
-                    .collect::<Vec<String>>()
-            })
-    };
-    let enabled = !field("Enabled:").is_some_and(|words| words.iter().any(|word| word == "no"));
-    let binary = field("Types:").is_some_and(|words| words.iter().any(|word| word == "deb"));
-    if !enabled || !binary {
-        return None;
-    }
-    let suites = field("Suites:")?;
-    let uris = field("URIs:")?;
-    Some(
-        uris.into_iter()
-            .map(|uri| Source {
-                uri,
-                suites: suites.clone(),
-            })
-            .collect(),
-    )
-}
-
-fn parse_line(line: &str) -> Option<Source> {
-    let rest = line.trim().strip_prefix("deb ")?.trim_start();
-    let rest = match rest.strip_prefix('[') {
-        Some(options) => options.split_once(']')?.1,
-        None => rest,
-    };
-    let mut words = rest.split_whitespace();
-    let uri = words.next()?.to_owned();
-    Some(Source {
-        uri,
-        suites: vec![words.next()?.to_owned()],
-    })
-}
-
-/// The Debian mirrors among `sources`, the apt sources of a machine with this os-release file.
+/// The Debian mirrors among `sources`, lines `SUITE URI` of a machine with this os-release file.
 /// There are none on another distribution, or if no source is reachable from inside a root.
-pub(crate) fn choose_mirrors(sources: &[Source], os_release: &str) -> Option<Mirrors> {
+pub(crate) fn choose_mirrors(sources: &str, os_release: &str) -> Option<Mirrors> {
     let is_debian = os_release_field(os_release, "ID=") == Some("debian");
     let codename = codename(os_release).filter(|_| is_debian)?;
     let with = |suite: String| {
-        sources
-            .iter()
-            .find(|source| source.suites.contains(&suite) && source.uri.starts_with("http"))
-            .map(|found| found.uri.clone())
+        let mut sources = sources.lines().filter_map(|line| line.split_once(' '));
+        let (_, uri) = sources.find(|(name, uri)| *name == suite && uri.starts_with("http"))?;
+        Some(uri.trim_end_matches('/').to_owned())
     };
     Some(Mirrors {
         main: with(codename.to_owned())?,
@@ -180,12 +115,17 @@ pub(crate) fn choose_kernel(madison: &str, wanted: Option<Series>) -> Result<Ker
     let references = kernels.iter().filter(|kernel| kernel.has_source);
     let reference = references.map(|kernel| kernel.series).max();
     let chosen = wanted.or(reference).unwrap_or(series::STOCK);
+    // Of equals, the last is taken. apt lists the newest revision of a package first.
     let best = kernels
         .into_iter()
+        .rev()
         .filter(|kernel| kernel.series == chosen)
-        .max_by(|a, b| {
-            let by_source = a.has_source.cmp(&b.has_source);
-            by_source.then_with(|| compare_versions(&a.version, &b.version))
+        .max_by_key(|it| {
+            (
+                it.has_source,
+                release_numbers(&it.version),
+                it.release.clone(),
+            )
         });
     if let Some(kernel) = best {
         return Ok(kernel);
@@ -230,10 +170,12 @@ fn parse_offer(line: &str) -> Option<(&str, &str)> {
     Some((columns.next()?, columns.next()?))
 }
 
-/// `[7, 2, 12]` of `7.2.12+deb13-amd64`.
+/// `[7, 2, 12]` of `7.2.12+deb13-amd64` or `7.2.12-1`.
 fn release_numbers(release: &str) -> Option<[u32; 3]> {
-    let end = release.find(|c: char| c != '.' && !c.is_ascii_digit())?;
-    let mut numbers = release[..end].split('.').map(str::parse);
+    let digits = release
+        .split(|c: char| c != '.' && !c.is_ascii_digit())
+        .next()?;
+    let mut numbers = digits.split('.').map(str::parse);
     let found = [
         numbers.next()?.ok()?,
         numbers.next()?.ok()?,
@@ -242,103 +184,34 @@ fn release_numbers(release: &str) -> Option<[u32; 3]> {
     numbers.next().is_none().then_some(found)
 }
 
-/// Order of Debian versions, as in deb-version(7); both without epoch.
-fn compare_versions(left: &str, right: &str) -> Ordering {
-    let split = |version: &str| {
-        version
-            .rsplit_once('-')
-            .map_or((version.to_owned(), String::new()), |(upstream, rev)| {
-                (upstream.to_owned(), rev.to_owned())
-            })
-    };
-    let ((left_upstream, left_rev), (right_upstream, right_rev)) = (split(left), split(right));
-    compare_parts(&left_upstream, &right_upstream)
-        .then_with(|| compare_parts(&left_rev, &right_rev))
-}
-
-fn compare_parts(left: &str, right: &str) -> Ordering {
-    let (mut left, mut right) = (left, right);
-    while !left.is_empty() || !right.is_empty() {
-        let (left_text, left_rest) = split_while(left, |c| !c.is_ascii_digit());
-        let (right_text, right_rest) = split_while(right, |c| !c.is_ascii_digit());
-        let order = compare_text(left_text, right_text);
-        if order != Ordering::Equal {
-            return order;
-        }
-        let (left_number, left_after) = split_while(left_rest, |c| c.is_ascii_digit());
-        let (right_number, right_after) = split_while(right_rest, |c| c.is_ascii_digit());
-        let order = number(left_number).cmp(&number(right_number));
-        if order != Ordering::Equal {
-            return order;
-        }
-        (left, right) = (left_after, right_after);
-    }
-    Ordering::Equal
-}
-
-/// `~` sorts before the end, the end before letters, letters before the rest.
-fn compare_text(left: &str, right: &str) -> Ordering {
-    let weight = |c: Option<char>| match c {
-        Some('~') => -1,
-        None => 0,
-        Some(c) if c.is_ascii_alphabetic() => i64::from(u32::from(c)),
-        Some(c) => i64::from(u32::from(c)) + 256,
-    };
-    let longest = left.chars().count().max(right.chars().count());
-    (0..longest)
-        .map(|at| weight(left.chars().nth(at)).cmp(&weight(right.chars().nth(at))))
-        .find(|order| *order != Ordering::Equal)
-        .unwrap_or(Ordering::Equal)
-}
-
-fn split_while(text: &str, wanted: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|c| !wanted(c)).unwrap_or(text.len()))
-}
-
-fn number(digits: &str) -> u128 {
-    digits.parse().unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const DEBIAN: &str = "ID=debian\nVERSION_CODENAME=bookworm\n";
 
-    const DEB822: &str = "Types: deb deb-src\n# a comment\nURIs: http://m.example/debian\n\
-        Suites: bookworm bookworm-updates\nComponents: main\n\n\
-        Types: deb\nURIs: http://m.example/security\nSuites: bookworm-security\n\n\
-        Enabled: no\nTypes: deb\nURIs: http://off.example/debian\nSuites: bookworm\n\n\
-        Types: deb-src\nURIs: http://src.example/debian\nSuites: bookworm\n";
-
     #[test]
-    fn both_formats_of_sources_are_read() {
-        let found = choose_mirrors(&parse_sources(DEB822), DEBIAN).unwrap();
-        assert_eq!(found.main, "http://m.example/debian");
-        assert_eq!(found.security.as_deref(), Some("http://m.example/security"));
-
-        let lines = "# deb http://no.example/ bookworm main\n\
-            deb-src http://src.example/debian bookworm main\n\
-            deb [arch=amd64 signed-by=/k.gpg] http://one.example/debian bookworm main contrib\n";
-        let found = choose_mirrors(&parse_sources(lines), DEBIAN).unwrap();
+    fn the_mirrors_are_those_of_this_release() {
+        let main = "other http://other.example/\nbookworm http://m.example/debian/\n";
+        let found = choose_mirrors(main, DEBIAN).unwrap();
         assert_eq!(
-            found,
-            Mirrors {
-                main: "http://one.example/debian".into(),
-                security: None
-            }
+            (&*found.main, found.security),
+            ("http://m.example/debian", None)
         );
+        let both = format!("{main}bookworm-security http://m.example/security/\n");
+        let found = choose_mirrors(&both, DEBIAN).unwrap();
+        assert_eq!(found.security.as_deref(), Some("http://m.example/security"));
     }
 
     #[test]
-    fn disabled_local_and_foreign_sources_are_no_mirrors() {
-        let off = "Enabled: no\nTypes: deb\nURIs: http://off.example/debian\nSuites: bookworm\n";
-        assert_eq!(choose_mirrors(&parse_sources(off), DEBIAN), None);
-        let local = "deb mirror+file:///etc/apt/mirrors/debian.list bookworm main\n";
-        assert_eq!(choose_mirrors(&parse_sources(local), DEBIAN), None);
+    fn local_and_foreign_sources_are_no_mirrors() {
+        let local = "bookworm mirror+file:///etc/apt/mirrors/debian.list/\n";
+        assert_eq!(choose_mirrors(local, DEBIAN), None);
         let ubuntu = "ID=ubuntu\nID_LIKE=debian\nVERSION_CODENAME=noble\n";
-        let sources = parse_sources("deb http://m.example/ubuntu noble main\n");
-        assert_eq!(choose_mirrors(&sources, ubuntu), None);
+        assert_eq!(
+            choose_mirrors("noble http://m.example/ubuntu/\n", ubuntu),
+            None
+        );
     }
 
     #[test]
@@ -433,31 +306,6 @@ mod tests {
             error.contains("it has: 6.12, 7.3") && error.contains("--kernel"),
             "{error}"
         );
-    }
-
-    #[test]
-    fn versions_sort_as_debian_sorts_them() {
-        let sorted = [
-            "7.2~rc1-1",
-            "7.2.9-1",
-            "7.2.12-1~bpo13+1",
-            "7.2.12-1",
-            "7.2.12-1+b1",
-            "7.10.1-1",
-        ];
-        for pair in sorted.windows(2) {
-            assert_eq!(
-                compare_versions(pair[0], pair[1]),
-                Ordering::Less,
-                "{pair:?}"
-            );
-            assert_eq!(
-                compare_versions(pair[1], pair[0]),
-                Ordering::Greater,
-                "{pair:?}"
-            );
-        }
-        assert_eq!(compare_versions("7.2.12-1", "7.2.12-1"), Ordering::Equal);
     }
 
     #[test]

@@ -14,7 +14,6 @@ use anyhow::bail;
 
 use crate::apt;
 use crate::apt::Mirrors;
-use crate::apt::Source;
 use crate::paths::Layout;
 use crate::run;
 use crate::run::Log;
@@ -142,31 +141,19 @@ pub(crate) fn mirrors() -> Result<Option<Mirrors>> {
         }));
     }
     let os_release = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    Ok(apt::choose_mirrors(&sources()?, &os_release))
-}
-
-fn sources() -> Result<Vec<Source>> {
-    let mut texts = vec![fs::read_to_string("/etc/apt/sources.list").unwrap_or_default()];
-    let parts = Path::new("/etc/apt/sources.list.d");
-    if parts.is_dir() {
-        let mut files: Vec<_> = fs::read_dir(parts)?
-            .filter_map(|entry| Some(entry.ok()?.path()))
-            .collect();
-        files.sort();
-        for file in files {
-            let kind = file.extension().and_then(|kind| kind.to_str());
-            if matches!(kind, Some("list" | "sources")) {
-                texts.push(
-                    fs::read_to_string(&file)
-                        .with_context(|| format!("reading {}", file.display()))?,
-                );
-            }
-        }
-    }
-    Ok(texts
-        .iter()
-        .flat_map(|text| apt::parse_sources(text))
-        .collect())
+    let mut list = Command::new("apt-get");
+    list.args([
+        "indextargets",
+        "--no-release-info",
+        "--format",
+        "$(RELEASE) $(REPO_URI)",
+    ]);
+    // Another distribution has no apt.
+    let sources = run::output("listing apt's sources", list.arg("Created-By: Packages"));
+    Ok(apt::choose_mirrors(
+        &sources.unwrap_or_default(),
+        &os_release,
+    ))
 }
 
 /// How this machine's apt reaches archives (proxies, certificates, policies), to be handed on.

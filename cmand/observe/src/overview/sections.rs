@@ -2,6 +2,7 @@
 //! The tables of the overview.
 
 use cluster_rt::events::Kind;
+use cluster_rt::text::duration;
 use cmand_client::timeline::Step;
 use dlm_controld_client::blockers::Line;
 use dlm_controld_client::blockers::LineKind;
@@ -11,7 +12,6 @@ use fenced_client::Wait;
 
 use super::text::Text;
 use super::text::Tone;
-use super::text::duration;
 use crate::daemon::Unavailable;
 use crate::health::Finding;
 use crate::health::lockspace_problem;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Text that is safe to display, and its emphasis.
 
+use cluster_rt::text::one_line;
+
 use crate::health::Severity;
 
 /// The most bytes of one text.
@@ -12,7 +14,7 @@ pub struct Text(String);
 
 impl Text {
     pub(super) fn new(text: &str) -> Self {
-        let mut text = escape(text);
+        let mut text = one_line(text);
         if text.len() > LIMIT {
             text = format!("{}…", &text[..text.floor_char_boundary(LIMIT)]);
         }
@@ -26,19 +28,6 @@ impl std::ops::Deref for Text {
     fn deref(&self) -> &str {
         &self.0
     }
-}
-
-/// Escapes unprintable characters, including changes of writing direction. It is idempotent.
-#[must_use]
-pub fn escape(text: &str) -> String {
-    let mut escaped = String::new();
-    for character in text.chars() {
-        match character {
-            ' '..='~' => escaped.push(character),
-            _ => escaped.extend(character.escape_debug()),
-        }
-    }
-    escaped
 }
 
 /// How good a state is.
@@ -82,16 +71,5 @@ pub(super) fn count(count: usize, noun: &str) -> String {
         0 => format!("no {noun}s"),
         1 => format!("1 {noun}"),
         _ => format!("{count} {noun}s"),
-    }
-}
-
-pub(super) fn duration(ms: u64) -> String {
-    match ms / 1000 {
-        0 => format!("{ms} ms"),
-        s @ 1..10 => format!("{s}.{} s", ms % 1000 / 100),
-        s @ 10..120 => format!("{s} s"),
-        s @ 120..7200 => format!("{} min", s / 60),
-        s @ 7200..172_800 => format!("{} h", s / 3600),
-        s => format!("{} days", s / 86_400),
     }
 }

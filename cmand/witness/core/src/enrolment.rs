@@ -68,7 +68,7 @@ impl Enrolment {
     /// The secret line that an operator carries to the cluster: `CLUSTER:ID:KEY`.
     #[must_use]
     pub fn token(&self) -> String {
-        let key = self.key.0.map(|byte| format!("{byte:02x}")).concat();
+        let key = hex::encode(self.key.0);
         format!("{}:{}:{key}", self.cluster, self.id)
     }
 
@@ -77,9 +77,7 @@ impl Enrolment {
     pub fn from_token(token: &str) -> Option<Self> {
         let (cluster, rest) = token.split_once(':')?;
         let (id, key) = rest.split_once(':')?;
-        let (high, low) = key.split_at_checked(32)?;
-        let key = [hex(high)?, hex(low)?].map(u128::to_be_bytes);
-        let key = Key(key.as_flattened().try_into().ok()?);
+        let key = Key(hex::decode(key).ok()?.try_into().ok()?);
         Self::new(cluster, EnrolmentId::parse(id)?, key)
     }
 }

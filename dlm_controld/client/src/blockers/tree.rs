@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use cluster_rt::text::duration;
+use cluster_rt::text::one_line;
 use cmand_client::NodeId;
 use serde::Serialize;
 
@@ -54,7 +56,7 @@ impl Blockers {
     pub fn tree(&self) -> Vec<Line> {
         let mut lines = Vec::new();
         let mut push = |depth: usize, kind, text: &str| {
-            let (depth, text) = (depth.min(DEPTH_LIMIT), escape(text));
+            let (depth, text) = (depth.min(DEPTH_LIMIT), one_line(&text.replace('\\', r"\\")));
             lines.push(Line { depth, kind, text });
         };
         let mut dependents: BTreeMap<usize, Vec<&Waiter>> = BTreeMap::new();
@@ -98,7 +100,7 @@ impl Blockers {
             }
         }
         if self.cached_ms >= 2000 {
-            let text = format!("this report is {}old", age(self.cached_ms));
+            let text = format!("this report is {} old", duration(self.cached_ms));
             push(0, LineKind::Warning, &text);
         }
         lines
@@ -151,7 +153,7 @@ impl Blockers {
     }
 
     fn describe(&self, wait: &Waiter) -> String {
-        let age = wait.age_ms.map(age).unwrap_or_default();
+        let age = wait.age_ms.map(|ms| duration(ms) + " ").unwrap_or_default();
         let request = match &wait.granted {
             Some(granted) => format!("to convert {granted} to {}", wait.mode),
             None => format!("for {}", wait.mode),
@@ -196,24 +198,4 @@ fn what(resource: &Resource) -> String {
         Some(path) => format!("{name} ({path})"),
         None => name,
     }
-}
-
-fn age(ms: u64) -> String {
-    match ms / 1000 {
-        seconds @ ..60 => format!("{seconds}.{} s ", ms % 1000 / 100),
-        seconds @ 60..3600 => format!("{} min {} s ", seconds / 60, seconds % 60),
-        seconds => format!("{} h {} min ", seconds / 3600, seconds % 3600 / 60),
-    }
-}
-
-/// Escapes backslashes and everything unprintable, including changes of writing direction.
-fn escape(text: &str) -> String {
-    let mut escaped = String::new();
-    for character in text.chars() {
-        match character {
-            '"' | '\'' => escaped.push(character),
-            _ => escaped.extend(character.escape_debug()),
-        }
-    }
-    escaped
 }

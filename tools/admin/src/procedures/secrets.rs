@@ -50,7 +50,7 @@ pub(super) fn are_equivalent(one: &[u8], other: &[u8]) -> bool {
 
 fn parse(file: &[u8]) -> Result<Options> {
     let mut options = Options::default();
-    options.add_secret_lines(str::from_utf8(file)?)?;
+    options.add_secret_lines(file)?;
     Ok(options)
 }
 

@@ -4,8 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use cluster_cli::Cell;
 use cluster_cli::Colour;
 use cluster_cli::Screen;
+use cluster_cli::Table;
 use cluster_cli::one_line;
 use cluster_observe::health::Check;
 use cluster_observe::health::Finding;
@@ -111,22 +113,21 @@ impl Verification {
     }
 
     fn write_table(&self, out: &mut impl Screen) -> io::Result<()> {
-        let heading = "Failure of";
-        let lengths = self.failures.iter().map(|row| label(row).len());
-        let width = lengths.fold(heading.len(), usize::max);
-        writeln!(
-            out,
-            "{heading:width$}  Survived   Within  Fencing   What happens"
-        )?;
+        let mut table = Table::default();
+        table.push([
+            "Failure of".into(),
+            "Survived".into(),
+            Cell::right("Within"),
+            "Fencing".into(),
+            "What happens".into(),
+        ]);
         for row in &self.failures {
-            write!(out, "{:width$}  ", label(row))?;
             let (colour, survived) = match row.outcome {
                 Outcome::Continue => (Colour::Green, "yes"),
                 Outcome::Unknown => (Colour::Red, "UNKNOWN"),
                 _ if row.promised => (Colour::Red, "NO"),
                 Outcome::OneContinues | Outcome::Wait | Outcome::Reset => (Colour::Yellow, "no"),
             };
-            out.paint(colour, &format!("{survived:8}"))?;
             let seconds = Duration::from_millis(row.after_ms).as_secs_f64();
             let within = if row.survived {
                 format!("{seconds:.1} s")
@@ -139,9 +140,15 @@ impl Verification {
                 Some(Evidence::DeviceAnswers) => "responds",
                 Some(Evidence::ResetProved) => "proved",
             };
-            writeln!(out, " {within:>8}  {fencing:8}  {}", one_line(&row.effect))?;
+            table.push([
+                label(row).into(),
+                Cell::painted(colour, survived),
+                Cell::right(within),
+                fencing.into(),
+                Cell::from(&row.effect),
+            ]);
         }
-        Ok(())
+        table.write(out)
     }
 
     fn write_verdict(&self, out: &mut impl Screen, error_count: usize) -> io::Result<()> {

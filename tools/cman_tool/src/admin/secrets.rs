@@ -45,10 +45,8 @@ pub(super) fn read(session: Session<'_>, path: &Path) -> Result<String> {
         bytes.len() as u64 <= BYTES_MAX,
         "the secrets have more than 64 KiB"
     );
-    let text = String::from_utf8(bytes)
-        .ok()
-        .filter(|text| !text.contains('\0'))
-        .context("save the secrets file as UTF-8")?;
+    let text = cmand_config::decode(&bytes).into_owned();
+    ensure!(!text.contains('\0'), "save the secrets file as UTF-8");
     secrets::check(session, &text).context("in the secrets file")?;
     Ok(text)
 }

@@ -36,6 +36,7 @@ use super::interfaces::interface;
 use crate::check::Findings;
 use crate::hooks;
 use crate::options::Options;
+use crate::system::systemctl;
 use crate::witness;
 
 /// The checks of `health` that do not keep a failure from being survived.
@@ -196,11 +197,8 @@ fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> Optio
     }
     for (setting, is_error) in [("RuntimeWatchdog", true), ("RebootWatchdog", false)] {
         let property = format!("--property={setting}USec");
-        let output = Command::new("systemctl")
-            .args(["show", "--value", &property])
-            .output();
-        let value = output.map(|output| output.stdout).unwrap_or_default();
-        if !matches!(value.trim_ascii(), b"" | b"0" | b"infinity") {
+        let value = systemctl(&["show", "--value", &property]).unwrap_or_default();
+        if !matches!(value.trim(), "" | "0" | "infinity") {
             let finding = Check::WATCHDOG_DEGRADED
                 .fails(format!(
                     "systemd can feed the watchdog, because of {setting}Sec"

@@ -87,7 +87,9 @@ fn answering(options: &Options) -> Vec<String> {
         Daemon::DlmControld => match &snapshot.dlm_controld {
             Ok(_) => true,
             // A site's own unit may run it with another socket, or run another program.
-            Err(error) => error.cause == Cause::NeverStarted && units::is_running(daemon.name()),
+            Err(error) => {
+                error.cause == Cause::NeverStarted && crate::system::is_active(daemon.name())
+            }
         },
     };
     let daemons = Daemon::ALL.into_iter().filter(answers);

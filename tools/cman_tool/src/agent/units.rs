@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The systemd units of this node.
 
-use std::process::Command;
-
-use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 use cluster_admin::facts::HOOKS;
@@ -11,15 +8,11 @@ use cluster_admin::facts::Unit;
 use cluster_cli::Failure;
 use cluster_rt::daemons::Daemon;
 
+use crate::system::output;
+use crate::system::systemctl;
+
 /// Covers a daemon's last words, and what systemd logs until it has started it again.
 const LAST_LINES: &str = "--lines=12";
-
-/// The standard output of a program; empty if it cannot run.
-fn output(program: &str, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).output();
-    let bytes = output.map(|output| output.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
-}
 
 /// The installed units of the daemons and the hooks. There are none without systemd.
 pub(super) fn list() -> Vec<Unit> {
@@ -29,7 +22,7 @@ pub(super) fn list() -> Vec<Unit> {
         "show",
         "--property=LoadState,UnitFileState,ActiveState,Result",
     ];
-    let text = output("systemctl", &[&show[..], &names].concat());
+    let text = systemctl(&[&show[..], &names].concat()).unwrap_or_default();
     let units = names.iter().zip(text.split("\n\n"));
     units
         .filter_map(|(name, properties)| unit(name, properties))
@@ -54,18 +47,14 @@ fn unit(name: &str, properties: &str) -> Option<Unit> {
     })
 }
 
-/// Whether a unit has finished its start, and still runs.
-pub(super) fn is_running(name: &str) -> bool {
-    output("systemctl", &["is-active", name]).trim() == "active"
-}
-
 /// The error with which a daemon has just exited. It prints that after its own name.
 fn last_error(name: &str) -> Option<String> {
-    output("journalctl", &["--sync"]);
+    let _ = output("journalctl", &["--sync"]);
     let log = output(
         "journalctl",
         &["--boot", "--output=cat", LAST_LINES, "--unit", name],
-    );
+    )
+    .ok()?;
     let prefix = format!("{name}: ");
     let error = log
         .lines()
@@ -75,17 +64,16 @@ fn last_error(name: &str) -> Option<String> {
 }
 
 pub(super) fn control(verb: &str, units: &[String]) -> Result<()> {
-    let mut command = Command::new("systemctl");
-    command.args([verb, "--"]).args(units);
-    let output = command.output().context("cannot run systemctl")?;
-    if output.status.success() {
+    let mut arguments = vec![verb, "--"];
+    arguments.extend(units.iter().map(String::as_str));
+    let Err(refusal) = systemctl(&arguments) else {
         return Ok(());
-    }
+    };
     let mut errors = units.iter().filter(|_| verb == "start");
     if let Some(error) = errors.find_map(|unit| last_error(unit)) {
         bail!(Failure::new(error).next("correct that, and repeat the command"));
     }
-    let errors = String::from_utf8_lossy(&output.stderr);
+    let errors = format!("{refusal:#}");
     let first = errors.lines().next().unwrap_or_default();
     let next = format!("run `systemctl status {}` on that node", units.join(" "));
     bail!(Failure::new(first.trim_end_matches('.')).next(next))

@@ -140,14 +140,12 @@ impl Local {
             Ok(conf) if conf.proposal.layout == layout => return Ok(conf),
             conf => conf.ok(),
         };
-        let base = old
-            .as_ref()
-            .map(|conf| String::from_utf8_lossy(&conf.bytes));
+        let base = old.as_ref().map(|conf| &conf.bytes[..]);
         let timeout = Timeout::of(config, old.as_ref().map(|conf| &conf.proposal.layout));
         if self.read().is_ok_and(|bytes| !render::is_rendered(&bytes)) {
             keep_copy(&self.path)?;
         }
-        let mut text = render::conf(&layout, timeout, base.as_deref());
+        let mut text = render::conf(&layout, timeout, base);
         if !knows_version {
             text = render::without_version(&text);
         }

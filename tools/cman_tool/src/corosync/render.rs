@@ -79,8 +79,8 @@ pub(super) fn is_rendered(file: &[u8]) -> bool {
 
 /// A file with this layout, and with all other lines of `base`, which must be valid. Its
 /// `config_version` stays: pmxcfs never replaces a local file that has a higher one than its own.
-pub(super) fn conf(layout: &Layout, timeout: Timeout, base: Option<&str>) -> String {
-    let base = base.unwrap_or(EMPTY).trim_start_matches('\u{feff}');
+pub(super) fn conf(layout: &Layout, timeout: Timeout, base: Option<&[u8]>) -> String {
+    let base = base.map_or(EMPTY.into(), cmand_config::decode);
     let mut text = String::new();
     if !is_rendered(base.as_bytes()) {
         text += MARK;
@@ -244,13 +244,13 @@ mod tests {
             let toml = format!("[cluster]\nname = 'a'\n{settings}\n{}{}", node(1), node(2));
             let active = config::parse(&toml).unwrap();
             let layout = Layout::of(&active);
-            text = conf(&layout, Timeout::Token, Some(&text));
+            text = conf(&layout, Timeout::Token, Some(text.as_bytes()));
             for text in [&text, &conf(&layout, Timeout::Token, None)] {
                 let meaning = Proposal::parse(text.as_bytes(), Some(&active)).unwrap();
                 assert_eq!(meaning.layout, layout, "{text}");
             }
             let old = text.replace("totem {", "totem {\nconsensus: 77777");
-            let split = conf(&layout, Timeout::TokenAndConsensus, Some(&old));
+            let split = conf(&layout, Timeout::TokenAndConsensus, Some(old.as_bytes()));
             let meaning = Proposal::parse(split.as_bytes(), None).unwrap();
             assert_eq!(meaning.layout, layout, "{split}");
         }

@@ -67,10 +67,10 @@ pub(crate) fn with_write_back<T>(
 }
 
 fn write_back(Current { config, is_running }: &Current) -> Result<()> {
-    match std::fs::read_to_string(PROXMOX) {
+    match std::fs::read(PROXMOX) {
         Ok(base) => {
             let next = format!("{PROXMOX}.conclave");
-            let meaning = Proposal::parse(base.as_bytes(), Some(config)).ok();
+            let meaning = Proposal::parse(&base, Some(config)).ok();
             let timeout = Timeout::of(config, meaning.as_ref().map(|file| &file.layout));
             let text = render::conf(&Layout::of(config), timeout, Some(&base));
             std::fs::write(&next, render::next_version(&text))

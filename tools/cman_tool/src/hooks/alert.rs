@@ -34,7 +34,7 @@ pub(super) fn variables(
     };
     let seconds = time_ms / 1000;
     let usec = format!("{:03}000", time_ms % 1000);
-    let json = cluster_cli::terminal_safe_json(&serde_json::to_string(entry)?);
+    let json = cluster_rt::text::printable_source(&serde_json::to_string(entry)?).into_owned();
     let mut all = vec![
         ("CONCLAVE_EVENT", event.kind.to_string()),
         ("CONCLAVE_EVENT_JSON", json),

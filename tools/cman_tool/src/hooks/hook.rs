@@ -79,11 +79,12 @@ pub(super) struct Hook {
 impl Hook {
     pub(super) fn load(path: PathBuf) -> Result<Self> {
         let settings = path.with_added_extension("env");
-        let text = match fs::read_to_string(&settings) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        let bytes = match fs::read(&settings) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             result => result.with_context(|| format!("cannot read {settings:?}"))?,
         };
-        Self::parse(path, &text).with_context(|| format!("skipping the hook of {settings:?}"))
+        Self::parse(path, &cmand_config::decode(&bytes))
+            .with_context(|| format!("skipping the hook of {settings:?}"))
     }
 
     fn parse(path: PathBuf, settings: &str) -> Result<Self> {

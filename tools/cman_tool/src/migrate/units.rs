@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The unit files that put Conclave behind `corosync.service`, and the calls of systemctl.
+//! The unit files that put Conclave behind `corosync.service`.
 
 use std::path::Path;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::Context;
 use anyhow::Result;
-use anyhow::bail;
 use cluster_observe::Setup;
 use cmand_config::corosync::PATH;
 
 use crate::corosync::start;
+use crate::system::systemctl;
 
 const UNITS: &str = "/etc/systemd/system";
 
@@ -78,7 +77,7 @@ pub(super) fn install(has_fenced: bool, follows: bool) -> Result<()> {
          StartLimitIntervalSec=0\n\n\
          [Service]\nType=oneshot\nExecStart={tool} corosync prepare{flag}\n"
     );
-    let restart = restart_settings(&output("systemctl", &["--version"])?);
+    let restart = restart_settings(&systemctl(&["--version"])?);
     // The next start must find a change that was pushed a moment ago.
     let sync = format!("ExecStop=-{tool} corosync sync\n");
     let membership = format!("{NEEDS_PREPARE}{assertion}{STOPS_CMAND}{sync}{restart}");
@@ -139,31 +138,6 @@ fn replace(name: &str, create: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
     std::fs::create_dir_all(path.parent().unwrap_or(&path))
         .and_then(|()| create(&path))
         .with_context(|| format!("creating {}", path.display()))
-}
-
-pub(super) fn is_active(unit: &str) -> bool {
-    systemctl(&["--quiet", "is-active", unit]).is_ok()
-}
-
-pub(super) fn is_enabled(unit: &str) -> bool {
-    systemctl(&["--quiet", "is-enabled", unit]).is_ok()
-}
-
-pub(super) fn systemctl(arguments: &[&str]) -> Result<()> {
-    output("systemctl", arguments).map(drop)
-}
-
-pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program).args(arguments).output();
-    let output = output.with_context(|| format!("running `{line}`"))?;
-    if !output.status.success() {
-        bail!(
-            "`{line}` failed: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

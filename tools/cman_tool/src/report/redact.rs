@@ -61,10 +61,10 @@ impl Secrets {
         for device in &config.fence_devices {
             all.push(device.options.clone());
             let file = device.options_file.as_ref();
-            let text = file.and_then(|path| std::fs::read_to_string(path).ok());
+            let bytes = file.and_then(|path| std::fs::read(path).ok());
             let mut more = Options::default();
             // A line that is no option leaves all of them out; fenced refuses such a file.
-            if text.is_some_and(|text| more.add_secret_lines(&text).is_ok()) {
+            if bytes.is_some_and(|bytes| more.add_secret_lines(&bytes).is_ok()) {
                 all.push(more);
             }
         }

@@ -23,7 +23,7 @@ fn first_line(is_terminal: bool, no_color: &str) -> String {
 #[test]
 fn only_a_terminal_without_no_color_gets_colour() {
     let plain = "CLUSTER CRITICAL - DAEMON_DOWN";
-    let red = plain.replace("CRITICAL", "\x1b[1;31mCRITICAL\x1b[0m");
+    let red = plain.replace("CRITICAL", "\x1b[1m\x1b[31mCRITICAL\x1b[0m");
     assert_eq!(first_line(true, ""), red);
     assert_eq!(first_line(true, "1"), plain);
     assert_eq!(first_line(false, ""), plain);

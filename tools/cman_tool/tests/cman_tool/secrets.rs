@@ -28,7 +28,7 @@ fn a_secrets_file_is_refused_only_if_it_cannot_work() {
         assert!(!errors.contains("hunter2"), "{errors}");
         if is_accepted {
             let stored = fs::read_to_string(directory.join("out/fence.options")).unwrap();
-            assert_eq!(stored, text);
+            assert_eq!(stored, text.trim_start_matches('\u{feff}'));
             fs::remove_dir_all(directory.join("out")).unwrap();
         }
     }

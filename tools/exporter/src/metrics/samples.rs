@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use cluster_observe::overview::escape;
+use cluster_rt::text::one_line;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::MetricEncoder;
@@ -56,7 +56,7 @@ impl Samples {
     fn insert(&mut self, family: Family, labels: &[&str], value: f64, buckets: Vec<(f64, u64)>) {
         debug_assert_eq!(family.labels.len(), labels.len(), "{family:?}");
         // Doubling backslashes keeps distinct names distinct.
-        let values = labels.iter().map(|it| escape(&it.replace('\\', r"\\")));
+        let values = labels.iter().map(|it| one_line(&it.replace('\\', r"\\")));
         let labels = family.labels.iter().copied().zip(values).collect();
         let (_, samples) = self.0.entry(family.id).or_insert((family, BTreeMap::new()));
         samples.insert(labels, Sample { value, buckets });

@@ -3,13 +3,15 @@
 
 use std::io::Write;
 
+use cluster_cli::Cell;
+use cluster_cli::Screen;
+use cluster_cli::Table;
+use cluster_rt::text::duration;
 use fenced_client::How;
 use fenced_client::Past;
 use fenced_client::TieWait;
 use fenced_client::Wait;
 use fenced_client::Why;
-
-use super::seconds;
 
 /// The listing of `fence_tool why`. `time`: seconds since the epoch as people read them.
 pub(crate) fn why(
@@ -51,7 +53,7 @@ pub(crate) fn why(
 fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     write!(out, "victim        yes")?;
     if why.since_ms > 0 {
-        write!(out, ", for {}", seconds(why.since_ms))?;
+        write!(out, ", for {}", duration(why.since_ms))?;
     }
     writeln!(out)?;
     writeln!(out, "reason        {}", reason(&why.reason))?;
@@ -73,7 +75,7 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
         (Some(TieWait::Operator), _) | (None, Wait::Quorum)
     );
     match why.wait_ms {
-        Some(ms) => writeln!(out, "waits         {waits}; at most {} more", seconds(ms))?,
+        Some(ms) => writeln!(out, "waits         {waits}; at most {} more", duration(ms))?,
         None if has_no_end => writeln!(out, "waits         {waits}; no timeout")?,
         None => writeln!(out, "waits         {waits}")?,
     }
@@ -106,7 +108,11 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     };
     match why.next_ms {
         Some(ms) if ms > 0 => {
-            writeln!(out, "next          in {} on this node: {next}", seconds(ms))
+            writeln!(
+                out,
+                "next          in {} on this node: {next}",
+                duration(ms)
+            )
         }
         Some(_) | None => writeln!(out, "next          {next}"),
     }
@@ -132,7 +138,7 @@ fn ended(past: &Past) -> String {
         text += &format!(", method {}", past.method);
     }
     if let Some(took_ms) = past.took_ms {
-        text += &format!(", after {}", seconds(took_ms));
+        text += &format!(", after {}", duration(took_ms));
     }
     if past.refuted {
         text += ", but it kept running: it was later reachable in the same boot";
@@ -142,30 +148,31 @@ fn ended(past: &Past) -> String {
 
 /// The listing of `fence_tool history`.
 pub(crate) fn history(
-    out: &mut impl Write,
+    out: &mut impl Screen,
     history: &[Past],
     time: impl Fn(u64) -> String,
 ) -> std::io::Result<()> {
-    let width = history.iter().map(|past| past.name.len()).max();
-    let width = width.unwrap_or(0).max(4);
-    writeln!(
-        out,
-        "{:<19}  View  {:<width$}  What was done",
-        "Time", "Node"
-    )?;
+    let mut table = Table::default();
+    table.push([
+        "Time".into(),
+        Cell::right("View"),
+        "Node".into(),
+        "What was done".into(),
+    ]);
     for past in history {
         let time = match past.at {
             0 => "-".to_owned(),
             at => time(at),
         };
-        let (view, name, reason) = (past.view, &past.name, reason(&past.reason));
-        writeln!(
-            out,
-            "{time:<19}  {view:>4}  {name:<width$}  {}; reason: {reason}",
-            ended(past)
-        )?;
+        let outcome = format!("{}; reason: {}", ended(past), reason(&past.reason));
+        table.push([
+            time.into(),
+            Cell::right(past.view),
+            Cell::from(&past.name),
+            outcome.into(),
+        ]);
     }
-    Ok(())
+    table.write(out)
 }
 
 #[cfg(test)]

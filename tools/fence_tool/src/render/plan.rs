@@ -3,12 +3,11 @@
 
 use std::io::Write;
 
+use cluster_rt::text::duration;
 use fenced_client::Answer;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
 use fenced_client::Tested;
-
-use super::seconds;
 
 /// The listing of `fence_tool plan`.
 pub(crate) fn plan(out: &mut impl Write, plan: &Plan) -> std::io::Result<()> {
@@ -24,14 +23,19 @@ pub(crate) fn plan(out: &mut impl Write, plan: &Plan) -> std::io::Result<()> {
     }
     let (least, most) = (plan.delay_ms, plan.delay_max_ms);
     if most > least {
-        writeln!(out, "delay         {} to {}", seconds(least), seconds(most))?;
+        writeln!(
+            out,
+            "delay         {} to {}",
+            duration(least),
+            duration(most)
+        )?;
     } else if least > 0 {
-        writeln!(out, "delay         {}", seconds(least))?;
+        writeln!(out, "delay         {}", duration(least))?;
     }
     for method in &plan.methods {
         describe(out, method)?;
     }
-    let worst = seconds(plan.limit_ms);
+    let worst = duration(plan.limit_ms);
     writeln!(out, "worst case    {worst}, then the methods are retried")
 }
 
@@ -40,7 +44,7 @@ fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()>
     write!(
         out,
         "method        {name}: at most {}",
-        seconds(method.limit_ms)
+        duration(method.limit_ms)
     )?;
     if *attempts > 1 {
         write!(out, ", {attempts} attempts")?;
@@ -57,7 +61,7 @@ fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()>
     for step in &method.steps {
         let limit = match step.limit_ms {
             0 => "within the same time".to_owned(),
-            limit_ms => format!("at most {}", seconds(limit_ms)),
+            limit_ms => format!("at most {}", duration(limit_ms)),
         };
         let (action, device, agent) = (&step.action, &step.device, &step.agent);
         let after = if step.after {
@@ -81,7 +85,7 @@ pub(crate) fn tested(out: &mut impl Write, tested: &[Tested]) -> std::io::Result
         )?;
         match one.answer {
             Answer::On | Answer::Off | Answer::Answers => {
-                writeln!(out, " after {}", seconds(one.took_ms))?;
+                writeln!(out, " after {}", duration(one.took_ms))?;
             }
             Answer::Failed | Answer::NotAsked => writeln!(out, ": {}", one.failure)?,
         }

@@ -10,8 +10,23 @@ use crate::source::decode;
 /// Far deeper than any real file; it bounds the recursion over the tree.
 const DEPTH_MAX: usize = 32;
 
+/// corosync takes the byte 0xa0, a no-break space in Latin-1, for a space. After ASCII, that byte
+/// is no part of a character in UTF-8.
+fn with_plain_spaces(bytes: &[u8]) -> Vec<u8> {
+    let mut last = b' ';
+    let replace = |byte: &u8| {
+        last = if *byte == 0xa0 && last.is_ascii() {
+            b' '
+        } else {
+            *byte
+        };
+        last
+    };
+    bytes.iter().map(replace).collect()
+}
+
 pub(crate) fn parse(bytes: &[u8]) -> Result<Item, Malformed> {
-    let text = decode(bytes, Origin::Corosync)?;
+    let text = decode(&with_plain_spaces(bytes), Origin::Corosync)?;
     let mut current = Item::new(Origin::Corosync.at(1), Form::Section, "the file", "");
     let mut outer: Vec<Item> = Vec::new();
     let is_blank = |rest: &str| rest.trim().is_empty() || rest.trim().starts_with('#');

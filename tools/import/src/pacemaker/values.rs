@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Booleans, scores and durations as Pacemaker writes them.
 
+use jiff::Span;
+use jiff::SpanRelativeTo;
+
 /// The score that stands for "must"; its negative stands for "must not".
 pub(super) const INFINITY: i64 = 1_000_000;
 
@@ -25,7 +28,8 @@ pub(super) fn score(text: &str) -> Option<i64> {
 pub(crate) fn duration_ms(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_prefix('+').unwrap_or(&text);
-    let (number, rest) = leading_number(text)?;
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    let number: u64 = text.strip_suffix(rest)?.parse().ok()?;
     let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     match unit.trim_start().as_bytes() {
         [b'u', b's', ..] => Some(number / 1000),
@@ -39,31 +43,12 @@ pub(crate) fn duration_ms(text: &str) -> Option<u64> {
 
 /// The same, or an ISO 8601 duration of at most weeks, such as `PT2M30S`.
 pub(super) fn interval_ms(text: &str) -> Option<u64> {
-    let Some(iso) = text.strip_prefix('P').filter(|rest| !rest.is_empty()) else {
+    if !text.starts_with('P') {
         return duration_ms(text);
-    };
-    let (date, time) = iso.split_once('T').unwrap_or((iso, ""));
-    let date_s = iso_seconds(date, &[('W', 604_800), ('D', 86_400)])?;
-    let time_s = iso_seconds(time, &[('H', 3600), ('M', 60), ('S', 1)])?;
-    Some(date_s.saturating_add(time_s).saturating_mul(1000))
-}
-
-fn iso_seconds(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
-    let mut total = 0_u64;
-    while !text.is_empty() {
-        let (number, rest) = leading_number(text)?;
-        let mut units = units.iter();
-        let (rest, factor) = units.find_map(|(unit, s)| Some((rest.strip_prefix(*unit)?, *s)))?;
-        total = total.saturating_add(number.saturating_mul(factor));
-        text = rest;
     }
-    Some(total)
-}
-
-fn leading_number(text: &str) -> Option<(u64, &str)> {
-    let length = text.find(|c: char| !c.is_ascii_digit());
-    let (digits, rest) = text.split_at(length.unwrap_or(text.len()));
-    Some((digits.parse().ok()?, rest))
+    let span: Span = text.parse().ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -84,6 +69,7 @@ mod tests {
             ("1hr", Some(3_600_000)),
             ("PT2M30S", Some(150_000)),
             ("P1DT1S", Some(86_401_000)),
+            ("P1W", Some(604_800_000)),
             ("P1M", None),
             ("P", None),
             ("-5", None),

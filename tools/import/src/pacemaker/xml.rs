@@ -3,10 +3,10 @@
 //!
 //! An element's `id` becomes the value of its item, and an `nvpair` becomes a setting.
 
-use quick_xml::Reader;
-use quick_xml::XmlVersion;
-use quick_xml::events::BytesStart;
-use quick_xml::events::Event;
+use roxmltree::Document;
+use roxmltree::Error;
+use roxmltree::Node;
+use roxmltree::ParsingOptions;
 
 use crate::document::Form;
 use crate::document::Item;
@@ -18,115 +18,67 @@ use crate::source::decode;
 /// Far deeper than any real CIB; it bounds the recursion over the tree.
 const DEPTH_MAX: usize = 64;
 
-const NOT_XML: &str = "expected one XML document, as `cibadmin --query` prints it";
-
-/// The tree under construction.
-#[derive(Default)]
-struct Builder {
-    open: Vec<Item>,
-    root: Option<Item>,
-}
-
 /// The root element.
 pub(super) fn parse(bytes: &[u8]) -> Result<Item, Malformed> {
     let text = decode(bytes, Origin::Cib)?;
-    let newlines: Vec<u64> = (0..)
-        .zip(text.bytes())
-        .filter(|(_, byte)| *byte == b'\n')
-        .map(|(offset, _)| offset)
-        .collect();
-    let place_of = |offset: u64| Origin::Cib.at(1 + newlines.partition_point(|at| *at < offset));
-    let mut reader = Reader::from_str(&text);
-    let mut builder = Builder::default();
-    loop {
-        let mut place = place_of(reader.buffer_position());
-        let event = reader.read_event();
-        match event.map_err(|error| place.malformed(error.to_string()))? {
-            Event::Start(start) => builder.open(element(&start, place)?)?,
-            Event::Empty(start) => {
-                builder.open(element(&start, place)?)?;
-                builder.close();
-            }
-            Event::End(_) => builder.close(),
-            Event::Text(text) if text.trim().is_empty() => {}
-            Event::Text(text) => {
-                let blank = text.chars().take_while(|c| c.is_whitespace());
-                place.line += blank.filter(|c| *c == '\n').count();
-                builder.text(place)?;
-            }
-            Event::CData(_) | Event::GeneralRef(_) => builder.text(place)?,
-            Event::Comment(_) | Event::Decl(_) | Event::PI(_) | Event::DocType(_) => {}
-            Event::Eof => return builder.finish(Origin::Cib.at(text.lines().count().max(1))),
-        }
-    }
+    let options = ParsingOptions {
+        allow_dtd: true,
+        ..ParsingOptions::default()
+    };
+    let document = Document::parse_with_options(&text, options);
+    let document = document.map_err(|error| refusal(&error, &text))?;
+    // The parser's own search for a line starts at the top each time.
+    let newlines = Vec::from_iter(text.match_indices('\n').map(|(offset, _)| offset));
+    element(document.root_element(), 1, &newlines)
 }
 
-impl Builder {
-    fn open(&mut self, element: Item) -> Result<(), Malformed> {
-        if self.root.is_some() {
-            return Err(element.place.malformed(NOT_XML));
-        }
-        if self.open.len() == DEPTH_MAX {
-            return Err(element.place.malformed("elements are nested too deeply"));
-        }
-        self.open.push(element);
-        Ok(())
+/// The parser's own message can quote a part of a password.
+fn refusal(error: &Error, text: &str) -> Malformed {
+    if matches!(
+        error,
+        Error::UnclosedRootNode | Error::UnexpectedEndOfStream | Error::NoRootNode
+    ) {
+        let end = Origin::Cib.at(text.lines().count().max(1));
+        return end.malformed("the file ends before its XML document does; is it truncated?");
     }
-
-    /// The reader has checked that the end tag matches.
-    fn close(&mut self) {
-        let closed = self.open.pop().map(into_setting);
-        match self.open.last_mut() {
-            Some(parent) => parent.children.extend(closed),
-            None => self.root = closed,
-        }
-    }
-
-    fn text(&mut self, place: Place) -> Result<(), Malformed> {
-        let parent = self
-            .open
-            .last_mut()
-            .ok_or_else(|| place.malformed(NOT_XML))?;
-        parent
-            .children
-            .push(Item::new(place, Form::Section, "text", ""));
-        Ok(())
-    }
-
-    fn finish(self, end: Place) -> Result<Item, Malformed> {
-        if let Some(open) = self.open.last() {
-            return Err(end.malformed(format!(
-                "the file ends inside the element {:?} of line {}; is it truncated?",
-                open.name, open.place.line
-            )));
-        }
-        self.root.ok_or_else(|| end.malformed(NOT_XML))
-    }
+    let position = error.pos();
+    Origin::Cib.at(position.row as usize).malformed(format!(
+        "invalid XML in column {}; expected one document, as `cibadmin --query` prints it",
+        position.col
+    ))
 }
 
-fn element(start: &BytesStart<'_>, place: Place) -> Result<Item, Malformed> {
-    let (mut id, mut attributes) = (String::new(), Vec::new());
-    for attribute in start.attributes() {
-        let attribute = attribute.map_err(|error| place.malformed(error.to_string()))?;
-        let name: &str = attribute.key.as_ref();
-        // The reader's own error would quote the value, which may be a password.
-        let value = attribute.normalized_value(XmlVersion::Implicit1_0).ok();
-        let value = value
-            .filter(|_| !attribute.value.contains('<'))
-            .ok_or_else(|| {
-                place.malformed(format!(
-                    "the attribute {name:?} has an unescaped & or <, or lacks a quote"
-                ))
-            })?;
-        match name {
-            "id" => id = value.into_owned(),
-            "description" => {}
-            _ => attributes.push(Item::new(place, Form::Attribute, name, &value)),
+fn place_of(node: Node<'_, '_>, newlines: &[usize]) -> Place {
+    Origin::Cib.at(1 + newlines.partition_point(|at| *at < node.range().start))
+}
+
+fn element(node: Node<'_, '_>, depth: usize, newlines: &[usize]) -> Result<Item, Malformed> {
+    let place = place_of(node, newlines);
+    if depth > DEPTH_MAX {
+        return Err(place.malformed("elements are nested too deeply"));
+    }
+    let id = node.attribute("id").unwrap_or_default();
+    let mut item = Item::new(place, Form::Section, node.tag_name().name(), id);
+    for attribute in node.attributes() {
+        let (name, value) = (attribute.name(), attribute.value());
+        if !["id", "description"].contains(&name) {
+            item.children
+                .push(Item::new(place, Form::Attribute, name, value));
         }
     }
-    let mut item = Item::new(place, Form::Section, start.name().as_ref(), &id);
-    item.children = attributes;
-    Ok(item)
+    for child in node.children() {
+        if child.is_element() {
+            item.children.push(element(child, depth + 1, newlines)?);
+        } else if child.is_text() && child.text().is_some_and(|text| !text.trim().is_empty()) {
+            item.children.push(Item::new(
+                place_of(child, newlines),
+                Form::Section,
+                "text",
+                "",
+            ));
+        }
+    }
+    Ok(into_setting(item))
 }
 
 /// A complete `nvpair` as a setting, with its `id` as an attribute. Other elements are unchanged.

@@ -14,23 +14,28 @@ pub fn is_invisible(c: char) -> bool {
 /// Escapes the invisible characters, so that a text cannot begin a line of its own.
 #[must_use]
 pub fn one_line(text: &str) -> String {
-    escape(text, &[], |c| c.escape_debug().collect()).into_owned()
+    escape(text, is_invisible, |c| c.escape_debug().collect()).into_owned()
 }
 
-/// Escapes the invisible characters other than newlines and tabs.
+/// Escapes the control characters other than newlines and tabs. The other invisible ones stay,
+/// because the text may be a file that is read again.
 #[must_use]
 pub fn printable(text: &str) -> Cow<'_, str> {
-    escape(text, &['\n', '\t'], |c| c.escape_debug().collect())
+    let is_command = |c: char| c.is_control() && c != '\n' && c != '\t';
+    escape(text, is_command, |c| c.escape_debug().collect())
 }
 
 /// Escapes the invisible characters that JSON and TOML permit in quotes, in their own syntax.
 #[must_use]
 pub fn printable_source(source: &str) -> Cow<'_, str> {
-    escape(source, &['\n'], |c| format!("\\u{:04x}", u32::from(c)))
+    escape(
+        source,
+        |c| is_invisible(c) && c != '\n',
+        |c| format!("\\u{:04x}", u32::from(c)),
+    )
 }
 
-fn escape<'a>(text: &'a str, kept: &[char], spell: fn(char) -> String) -> Cow<'a, str> {
-    let is_escaped = |c: char| is_invisible(c) && !kept.contains(&c);
+fn escape(text: &str, is_escaped: fn(char) -> bool, spell: fn(char) -> String) -> Cow<'_, str> {
     if !text.contains(is_escaped) {
         return Cow::Borrowed(text);
     }
@@ -61,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_terminal_is_given_no_commands() {
-        let harmless = "e\u{301} \t£\u{a0}\"日本\" \\\n";
+        let harmless = "\u{feff}\u{200b}e\u{301} \t£\u{a0}\"日本\" \\\n";
         assert_eq!(printable(harmless), harmless);
         let hostile = "\x1b[2J\r\x7f\u{9b}\u{202e}\n";
         assert_eq!(one_line(hostile), r"\u{1b}[2J\r\u{7f}\u{9b}\u{202e}\n");

@@ -357,7 +357,6 @@ mod tests {
         }
     }
 
-    /// The fields that older daemons know, and those they do not.
     #[test]
     fn a_record_says_which_boot_ended_by_which_method() {
         let more = Record {
@@ -399,7 +398,6 @@ mod tests {
                 content: content(),
             };
             let message = Message::of_part(part.clone());
-            // Older daemons know nothing else, and take that for the whole.
             assert_eq!(matches!(message, Message::Snapshot(_)), is_whole);
             assert_eq!(message.into_part(), Some(part));
         }

@@ -15,6 +15,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
+use crate::stack;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
@@ -89,16 +90,19 @@ async fn boot_alone(cluster: &Cluster, stack: &Stack, id: u32) -> Result<()> {
 
 async fn race(cluster: &Cluster, stack: &Stack, winner: u32) -> Result<()> {
     let loser = 3 - winner;
-    let fenced = stack.daemons(loser)?.fenced;
-    let since = fenced.position();
     let client = Client::start(cluster.node(winner))?;
     client.create("work").await?;
-    // From now on both know whose work counts.
-    let told = format!("lockspaces in use from={winner} lockspaces=1");
-    let is_told = |line: &str| line.contains(&told);
-    fenced
-        .wait_for_line_after(since, STEP_LIMIT, is_told)
-        .await?;
+    // Once both have seen the loser join and leave, both know whose work counts.
+    let visitor = Client::start(cluster.node(loser))?;
+    visitor.create("work").await?;
+    visitor.release("work").await?;
+    let is_alone =
+        || async {
+            let all = stack::json(cluster.node(winner), "dlm_tool ls --json").await?;
+            Ok(all[0]["change"]["members"] == serde_json::json!([winner])
+                && all[0]["stopped"] == false)
+        };
+    stack.wait("the winner alone", STEP_LIMIT, is_alone).await?;
     let before = cluster.power_log().events().len();
     cluster.switch().cut(1, 2);
     stack.wait_for_view(winner, &[winner], STEP_LIMIT).await?;

@@ -254,14 +254,12 @@ pub(crate) fn compare(
     Ok(files)
 }
 
-/// New files go separately, because version 0 knows only `may_replace`.
 fn install(session: Session<'_>, host: &Host, files: Vec<File>) -> Result<()> {
-    let (replacing, new): (Vec<File>, Vec<File>) =
-        files.into_iter().partition(|file| file.replaces.is_some());
-    for (files, may_replace) in [(new, false), (replacing, true)] {
-        if !files.is_empty() {
-            session.call::<()>(host, &Request::Install { files, may_replace })?;
-        }
-    }
-    Ok(())
+    session.call(
+        host,
+        &Request::Install {
+            files,
+            may_replace: false,
+        },
+    )
 }

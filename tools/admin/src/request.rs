@@ -34,7 +34,12 @@ pub enum Request {
     /// Returns these files, and all in these directories. Missing ones are left out.
     Fetch(Vec<PathBuf>),
     /// Writes all files, or none if one fails [`File::admits`]. Keeps a copy of what it replaces.
-    Install { files: Vec<File>, may_replace: bool },
+    Install {
+        files: Vec<File>,
+        /// Always false. An agent of 0.5.0 requires the field.
+        #[serde(default)]
+        may_replace: bool,
+    },
     /// Renames the node's configuration, key and state.
     Forget,
     /// Runs `systemctl VERB UNIT...`.
@@ -75,19 +80,19 @@ pub enum Request {
         #[serde(default)]
         listen: bool,
     },
-    /// Returns whether it has got the machine's lock, and holds that. Needs version 1.
+    /// Returns whether it has got the machine's lock, and holds that.
     Lock,
-    /// Holds the DLM port open. Needs version 1.
+    /// Holds the DLM port open.
     Listen { text: String },
-    /// Tests these nodes' devices as if their options file were replaced. Needs version 1.
+    /// Tests these nodes' devices as if their options file were replaced.
     TrySecrets {
         text: String,
         file: File,
         targets: Vec<NodeId>,
     },
-    /// Has a node fenced, and returns the name of the method that did it. Needs version 1.
+    /// Has a node fenced, and returns the name of the method that did it.
     Fence { node: NodeId },
-    /// Fences the other of two nodes, and waits until this one is quorate. Needs version 2.
+    /// Fences the other of two nodes, and waits until this one is quorate.
     StartWithout { peer: NodeId },
 }
 
@@ -191,15 +196,14 @@ impl File {
         }
     }
 
-    /// Whether it may take the place of a file with this content. Callers of version 0 set
-    /// `may_replace` without naming the old content.
+    /// Whether it may take the place of a file with this content.
     #[must_use]
-    pub fn admits(&self, present: &[u8], may_replace: bool) -> bool {
+    pub fn admits(&self, present: &[u8]) -> bool {
         if self.content.bytes() == present {
             return true;
         }
         let Some(seen) = &self.replaces else {
-            return may_replace;
+            return false;
         };
         // A text in the facts has lost its invalid bytes.
         seen.bytes() == present || seen.bytes() == String::from_utf8_lossy(present).as_bytes()

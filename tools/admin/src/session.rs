@@ -113,6 +113,10 @@ impl Session<'_> {
         decode(self.machines.call(host, request)).on_node(&host.name)
     }
 
+    pub(crate) fn inspect_one(self, host: &Host) -> Result<Facts> {
+        decode_facts(self.machines.call(host, &Request::Inspect)).on_node(&host.name)
+    }
+
     /// The facts of these machines, in their order.
     pub(crate) fn inspect(self, hosts: &[Host]) -> Vec<Result<Facts>> {
         let replies = self

@@ -28,6 +28,7 @@ use cluster_cli::Failure;
 use cluster_rt::exit;
 use cluster_rt::files::open_lock;
 use cluster_rt::stand_in;
+use cluster_rt::text::printable_source;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::to_value;
@@ -48,10 +49,12 @@ pub(crate) fn run(options: &Options, out: &mut impl Write) -> Result<u8> {
     let mut held = None;
     let reply = serve(options, &mut held).map_err(|error| Failure::of(&error));
     if let Err(failure) = &reply {
-        writeln!(out, "\n{FAILURE}{}", serde_json::to_string(failure)?)?;
+        let json = serde_json::to_string(failure)?;
+        writeln!(out, "\n{FAILURE}{}", printable_source(&json))?;
     }
     let reply = reply.map_err(|failure| failure.to_string());
-    writeln!(out, "\n{REPLY}{}", serde_json::to_string(&reply)?)?;
+    let json = serde_json::to_string(&reply)?;
+    writeln!(out, "\n{REPLY}{}", printable_source(&json))?;
     if held.is_some() {
         wait_for_caller();
     }
@@ -86,12 +89,10 @@ fn serve(options: &Options, held: &mut Option<Held>) -> Result<Value> {
             to_value(held.is_some())
         }
         Request::Fetch(paths) => to_value(files::fetch(&paths)?),
-        Request::Install { files, may_replace } => {
+        Request::Install { files, .. } => {
             let lock = open_lock(FILES_LOCK.as_ref()).context(FILES_LOCK)?;
             lock.lock().context(FILES_LOCK)?;
-            to_value(with_write_back(options, || {
-                files::install(&files, may_replace)
-            })?)
+            to_value(with_write_back(options, || files::install(&files))?)
         }
         Request::Forget => to_value(start::forget()?),
         Request::Units { verb, units } => to_value(units::control(&verb, &units)?),

@@ -3,12 +3,9 @@
 
 use std::io::Write;
 
-use anyhow::Context;
-use anyhow::Result;
 use clap::Command;
 use cluster_cli::Cell;
 use cluster_cli::Table;
-use cluster_rt::exit;
 
 /// A common command, as it would be typed.
 pub(crate) struct Example {
@@ -118,22 +115,13 @@ pub(crate) fn common() -> String {
            one.\n"
 }
 
-/// Writes the answer to `help COMMAND`.
-pub(crate) fn explain(out: &mut impl Write, mut tool: Command, words: &[String]) -> Result<u8> {
-    tool.build();
-    let mut command = &mut tool;
-    for word in words {
-        let found = command.find_subcommand_mut(word);
-        command = found.with_context(|| {
-            format!("there is no command {word}; `cman_tool help --all` lists them")
-        })?;
-    }
-    write!(out, "{}", command.render_long_help())?;
-    Ok(exit::OK)
+/// Whether the command line is `help --all`. clap's own `help` command cannot have options.
+pub(crate) fn is_all_wanted() -> bool {
+    std::env::args_os().skip(1).eq(["help", "--all"])
 }
 
 /// Writes the answer to `help --all`.
-pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> Result<u8> {
+pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> std::io::Result<()> {
     let mut rest = Vec::from_iter(tool.get_subcommands());
     let mut text = HEAD.to_owned();
     for (task, names) in TASKS {
@@ -149,6 +137,5 @@ pub(crate) fn write_all(out: &mut impl Write, tool: Command) -> Result<u8> {
     let help = tool
         .help_template(text + OPTIONS + EXIT_STATUS)
         .render_help();
-    write!(out, "{help}")?;
-    Ok(exit::OK)
+    write!(out, "{help}")
 }

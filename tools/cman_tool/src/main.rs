@@ -69,7 +69,7 @@ use self::options::Options;
 /// Create, operate and inspect a Conclave cluster.
 #[derive(Debug, Parser)]
 #[command(name = "cman_tool", version, arg_required_else_help = true)]
-#[command(help_template = help::common(), disable_help_subcommand = true)]
+#[command(help_template = help::common())]
 struct CommandLine {
     #[command(flatten)]
     options: Options,
@@ -241,14 +241,6 @@ enum Command {
         /// The shell
         shell: Shell,
     },
-    /// Explain a command
-    Help {
-        /// List all commands
-        #[arg(long, conflicts_with = "command")]
-        all: bool,
-        /// The command; without one, list the common commands
-        command: Vec<String>,
-    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -351,6 +343,10 @@ const SCHEMAS: &schema::Schemas = &[
 ];
 
 fn main() -> ExitCode {
+    if help::is_all_wanted() {
+        let written = help::write_all(&mut Output::lock(), CommandLine::command());
+        return ExitCode::from(written.map_or(exit::FAILED, |()| exit::OK));
+    }
     cluster_cli::main(GONE, |line| run(line).map_err(cmand::advise_start))
 }
 
@@ -420,8 +416,6 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
         Command::Schema { command } => {
             schema::print(out, "cman_tool", SCHEMAS, command).map(|()| exit::OK)
         }
-        Command::Help { all: true, .. } => help::write_all(out, CommandLine::command()),
-        Command::Help { command, .. } => help::explain(out, CommandLine::command(), command),
         Command::Completions { shell } => {
             cluster_cli::complete::<CommandLine>(out, *shell)?;
             Ok(exit::OK)
@@ -456,7 +450,6 @@ mod tests {
     fn answers_in_json_have_schemas() {
         let silent = [
             "agent",
-            "help",
             "hooks",
             "leave",
             "top",

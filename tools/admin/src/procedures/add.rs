@@ -111,7 +111,7 @@ pub fn run(session: Session<'_>, arguments: &Arguments) -> Result<Progress> {
     }
     if facts.file.as_ref() != Some(&after.text) {
         plan.configure(&new, || {
-            let facts: Facts = session.call(&member.host, &Request::Inspect)?;
+            let facts = session.inspect_one(&member.host)?;
             Ok(facts.cmand.context("cmand has stopped")?.text)
         });
     }
@@ -236,7 +236,7 @@ pub(super) fn check_is_ours(cluster: &Cluster<'_>, name: &str, facts: &Facts) ->
 fn with_node(cluster: &Cluster<'_>, Arguments { node, each }: &Arguments) -> Result<String> {
     let session = cluster.session;
     let name = node.name.clone();
-    let facts: Facts = session.call(&node.host(), &Request::Inspect)?;
+    let facts = session.inspect_one(&node.host())?;
     check_host_name(&name, &facts)?;
     check_is_ours(cluster, &name, &facts)?;
     let last = cluster.config.nodes.last().expect("a cluster has a node");

@@ -17,7 +17,6 @@ use crate::Progress;
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::Reach;
-use crate::facts::Facts;
 use crate::identity::check_host_name;
 use crate::machine::Machine;
 use crate::plan::Plan;
@@ -104,7 +103,7 @@ fn without_node(cluster: &Cluster<'_>, id: NodeId) -> Result<String> {
 fn check_remaining(cluster: &Cluster<'_>, staying: &Machine, text: String) -> Result<()> {
     let mut checker = Checker::new(cluster);
     checker.ask(staying, &Request::CheckStart { text });
-    // The findings of version 0 have no check of their own.
+    // A check that only the other release knows counts as the last of these.
     let refusing = [Check::FENCE_CONFIG, Check::UNCHECKED, Check::OTHER_WARNING];
     checker
         .problems
@@ -121,8 +120,8 @@ fn clean_up(cluster: &Cluster<'_>, name: &str) -> Result<Progress> {
         name: name.to_owned(),
         address: None,
     };
-    let facts: Facts = session
-        .call(&host, &Request::Inspect)
+    let facts = session
+        .inspect_one(&host)
         .with_context(|| format!("{name} is not a node"))?;
     check_host_name(name, &facts)?;
     let mut plan = Plan::new(session);

@@ -380,12 +380,12 @@ impl World {
                     found.map(|(path, it)| File::private(path, it.bytes()))
                 )));
             }
-            Request::Install { files, may_replace } => {
+            Request::Install { files, .. } => {
                 let admits = |file: &File| {
                     machine
                         .files
                         .get(&file.path)
-                        .is_none_or(|it| file.admits(it.bytes(), *may_replace))
+                        .is_none_or(|it| file.admits(it.bytes()))
                 };
                 ensure!(files.iter().all(admits), "other content");
                 machine

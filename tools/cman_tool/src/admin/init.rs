@@ -58,7 +58,7 @@ fn write_folder(
     );
     if !session.dry_run {
         session.operator.tell(&step);
-        files::install(&all, false)?;
+        files::install(&all)?;
     }
     progress.steps.push(step);
     Ok(progress)

@@ -96,13 +96,11 @@ fn owner(metadata: &std::fs::Metadata) -> Option<Owner> {
 }
 
 /// Writes in the given order, and nothing if any file is in the way.
-pub(crate) fn install(files: &[File], may_replace: bool) -> Result<()> {
+pub(crate) fn install(files: &[File]) -> Result<()> {
     let mut new = Vec::new();
     for file in files {
         let present = super::facts::read(&file.path)?;
-        let may_write = present
-            .as_ref()
-            .is_none_or(|content| file.admits(content, may_replace));
+        let may_write = present.as_ref().is_none_or(|content| file.admits(content));
         ensure!(
             may_write,
             "{} exists with other content, and is not replaced",
@@ -188,10 +186,10 @@ mod tests {
     fn a_file_in_the_way_keeps_all_from_being_written() {
         let directory = std::env::temp_dir().join(format!("cman-install-{}", std::process::id()));
         let file = |name: &str, text: &str| File::private(directory.join(name), text);
-        install(&[file("key", "old")], false).unwrap();
-        install(&[file("key", "old")], false).unwrap();
+        install(&[file("key", "old")]).unwrap();
+        install(&[file("key", "old")]).unwrap();
         let new = [file("hooks.d/mail", "x"), file("key", "new")];
-        let error = install(&new, false).unwrap_err().to_string();
+        let error = install(&new).unwrap_err().to_string();
         assert!(error.contains("key exists with other content"), "{error}");
         let paths = std::slice::from_ref(&directory);
         let fetch = |paths| {
@@ -207,8 +205,10 @@ mod tests {
             replaces: Some(Content::new("older")),
             ..file("key", "new")
         };
-        install(&[stale], true).unwrap_err();
-        install(&new, true).unwrap();
+        install(&[stale]).unwrap_err();
+        let mut seen = new.clone();
+        seen[1].replaces = Some(Content::new("old"));
+        install(&seen).unwrap();
         let all = [&new[..], &[file("key.old.1", "old")]].concat();
         assert_eq!(fetch(paths).unwrap(), all);
         std::fs::remove_dir_all(directory).unwrap();
@@ -224,7 +224,7 @@ mod tests {
         std::os::unix::fs::symlink(&script, root.path().join("link")).unwrap();
         let copies = fetch(&[root.path().into()]).unwrap();
         std::fs::remove_dir_all(root.path()).unwrap();
-        install(&copies, false).unwrap();
+        install(&copies).unwrap();
         for path in [directory, script, root.path().join("link")] {
             assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o700, "{path:?}");
         }

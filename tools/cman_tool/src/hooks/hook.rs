@@ -103,6 +103,10 @@ impl Hook {
     }
 
     fn set(&mut self, line: &str) -> Result<()> {
+        ensure!(
+            !line.contains(char::REPLACEMENT_CHARACTER),
+            "save the file as UTF-8"
+        );
         let is_name = |name: &str| {
             !name.is_empty()
                 && name
@@ -178,6 +182,7 @@ mod tests {
             ("export a=b", "expected NAME=VALUE"),
             ("CONCLAVE_TIMEOUT=0", "the timeout"),
             ("CONCLAVE_EVENTS=fenced, fencd", "unknown event"),
+            ("password=gr\u{fffd}n", "save the file as UTF-8"),
             ("CONCLAVE_EVENT=all", "unknown setting"),
         ] {
             let error = Hook::parse(PathBuf::new(), &format!("# x\n\na=b=c\n{line}")).err();

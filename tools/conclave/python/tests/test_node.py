@@ -445,7 +445,11 @@ class Node(unittest.TestCase):
                     held.release()
                     held.acquire()
                     held.token()
-                    help_with(self.assert_usable, held)
+                    if held is lock:
+                        self.assertRaises(conclave.Misuse, help_with, held.token)
+                        help_with(held.check)
+                    else:
+                        help_with(self.assert_usable, held)
                 self.assertEqual(held is lock, members in itself)
                 if held is not lock:
                     with lock:

@@ -72,6 +72,9 @@ struct Pair {
 }
 
 async fn run(ctx: Ctx) -> Result<()> {
+    // The unlocks of an unmount race with the leave. The in-tree module warns and drops one that
+    // arrives after the master has recovered.
+    ctx.watchdog().allow("at _receive_message+");
     let (stock, ours) = tokio::try_join!(play(&ctx, "stock"), play(&ctx, "conclave"))?;
     let pairs = stock.iter().zip(&ours);
     let wrong = Vec::from_iter(pairs.filter(|(a, b)| a != b || !a.is_expected));

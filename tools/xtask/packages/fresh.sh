@@ -83,8 +83,8 @@ size_mb=$(comm -23 /tmp/all /tmp/for-the-module | xargs dpkg-query -Wf '${Instal
 echo "conclave-dlm: beyond the compiler and the headers: $size_mb MB"
 test "$size_mb" -lt 200
 add conclave-exporter conclave-witness
-# These two are scripts that exit: one builds modules at boot, and one loads the IPMI drivers.
-! enabled_services | comm -13 /tmp/services - | grep -vxE 'dkms|openipmi' || exit 1
+# These are scripts that exit. They build modules, load the IPMI drivers, and clear time stamps.
+! enabled_services | comm -13 /tmp/services - | grep -vxE 'dkms|openipmi|sudo' || exit 1
 
 touch /etc/cluster/cluster.toml
 /usr/lib/conclave/check-module

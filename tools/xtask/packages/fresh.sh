@@ -90,6 +90,8 @@ touch /etc/cluster/cluster.toml
 /usr/lib/conclave/check-module
 
 echo "A kernel update. The headers' metapackage has brought that kernel, so it goes first."
+module=conclave-dlm/$(dpkg-query -Wf '${Version}' conclave-dlm-dkms)
+dkms remove "$module" -k "$release"
 apt-get purge -y "linux-image-$release" "linux-headers-$release"
 apt-get clean
 apt-get install --print-uris -qq "linux-headers-$release" |
@@ -138,7 +140,7 @@ check_refusal() {
 	/usr/lib/conclave/check-module | grep "$1"
 	modinfo -k "$release" -n dlm | grep /kernel/fs/dlm/
 }
-dkms remove "conclave-dlm/$(dpkg-query -Wf '${Version}' conclave-dlm-dkms)" -k "$release"
+dkms remove "$module" -k "$release"
 
 echo "A changed prototype."
 echo parallel_jobs=1 >>/etc/dkms/framework.conf

@@ -436,7 +436,9 @@ class Node(unittest.TestCase):
         copied = [{}, {"acquire": lambda it, **keywords: Lock.acquire(it, **keywords)}]
         itself = [{"__slots__": ["slot"]}, {"__del__": lambda _: None}]
         itself.append({"__enter__": lambda it: Lock.__enter__(it) and it})
-        itself.append({"__enter__": lambda it: it.acquire() and it})
+        # To the library, this is a plain acquisition, and no block.
+        plain = {"__enter__": lambda it: it.acquire() and it}
+        itself.append(plain)
         copied.append({"__exit__": lambda it, *exception: Lock.__exit__(it, *exception)})
         for members in [None, *copied, *itself]:
             lock = (Lock if members is None else type("Sub", (Lock,), members))(self.space, "late")
@@ -445,7 +447,7 @@ class Node(unittest.TestCase):
                     held.release()
                     held.acquire()
                     held.token()
-                    if held is lock:
+                    if held is lock and members is not plain:
                         self.assertRaises(conclave.Misuse, help_with, held.token)
                         help_with(held.check)
                     else:

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The runs of fence agents that the daemon has under way: one against a victim, and one for each
-//! device that is watched. They report to the daemon's loop; dropping a run ends its agent.
+//! The runs of fence agents that the daemon has under way. They report to the daemon's loop;
+//! dropping a run ends its agent.
 
 mod candidate;
 pub(crate) mod runner;
@@ -11,17 +11,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
-use std::time::SystemTime;
 
 use cluster_rt::config::Action;
 use cluster_rt::server::ClientId;
 use fence_agent::AgentCall;
 use fence_agent::Course;
-use fence_agent::Device;
 use fence_agent::End;
-use fence_agent::Metadata;
+use fence_agent::Fenced;
 use fence_agent::Outcome;
-use fence_agent::Plan;
 use fence_agent::Progress;
 use fence_agent::Purpose;
 use fence_agent::Question;
@@ -31,17 +28,19 @@ use fenced_client::Tested;
 use fenced_core::BootId;
 use fenced_core::NodeId;
 use fenced_core::Success;
+use fenced_core::plugs;
 use fenced_core::power;
 use fenced_core::power::Switch;
 use fenced_core::victim::CutOff;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 use watchdog_core::Terms;
+use watchdog_core::protocol::DAEMON;
 
-use crate::liveness::Probe;
 use crate::operations::Operations;
 use crate::permit::Permit;
+use crate::queries::Cmand;
+use crate::queries::Probe;
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
 use crate::watchdog::armed_terms;
@@ -73,6 +72,8 @@ pub(crate) enum Report {
     Refuted(NodeId, u32),
     /// An agent switches power.
     Power(power::Input),
+    /// A power method has said something about a node.
+    Plug(plugs::Input),
     /// A task needs the reservations of a node.
     Storage(NodeId, runner::Request),
     /// A device was asked whether it answers.
@@ -82,6 +83,8 @@ pub(crate) enum Report {
         at: u64,
         /// The error of each address that failed, by its node if each has its own.
         failures: BTreeMap<Option<NodeId>, String>,
+        /// The nodes for which it says "off".
+        off: Vec<NodeId>,
     },
     /// The result of an attempt to unfence this node.
     Unfenced(u64, Result<(), String>),
@@ -138,26 +141,26 @@ pub(crate) struct Done {
 pub(crate) struct Agents {
     sender: mpsc::Sender<Report>,
     receiver: mpsc::Receiver<Report>,
-    cmand: PathBuf,
+    pub(crate) cmand: Cmand,
+    /// The socket of fenced-watchdog.
+    holder: PathBuf,
     watchdog: Option<Arc<Watchdog>>,
     pub(crate) operations: Operations,
-    /// Runs that ask devices.
-    watches: Vec<AbortHandle>,
     /// Counts runs against nodes; an operator's device test gives way to the next run.
     begun: watch::Sender<u64>,
 }
 
 impl Agents {
-    /// None under way. `cmand`: its socket, where to ask whether a victim lives.
-    pub(crate) fn new(cmand: &Path) -> Self {
+    /// None under way. `socket` is that of any daemon on this node.
+    pub(crate) fn new(cmand: Cmand, socket: &Path) -> Self {
         let (sender, receiver) = mpsc::channel(REPORTS);
         Self {
             sender,
             receiver,
-            cmand: cmand.to_owned(),
+            cmand,
+            holder: socket.with_file_name(format!("{DAEMON}.sock")),
             watchdog: None,
             operations: Operations::default(),
-            watches: Vec::new(),
             begun: watch::Sender::new(0),
         }
     }
@@ -216,7 +219,7 @@ impl Agents {
         let (mut begun, sender) = (self.begun.subscribe(), self.sender.clone());
         let is_busy = !self.operations.is_empty();
         let (cmand, watchdog) = (self.cmand.clone(), self.watchdog.clone());
-        let daemon = sender.clone();
+        let (daemon, holder) = (sender.clone(), self.holder.clone());
         let all = async move {
             let mut answers = test(
                 questions,
@@ -227,7 +230,7 @@ impl Agents {
             )
             .await;
             if let Some(watchdog) = watchdog {
-                answers.push(watchdog.test(&cmand, node, name).await);
+                answers.push(watchdog.test(&cmand, holder, node, name).await);
             }
             answers
         };
@@ -317,11 +320,7 @@ impl Agents {
     pub(crate) fn end_maintenance(&self) {
         let (cmand, nodes) = (self.cmand.clone(), Vec::new());
         let request = cmand_client::Request::Maintenance { nodes, seconds: 0 };
-        tokio::spawn(async move {
-            let (mut sender, mut receiver) = cmand_client::connect(&cmand).await?;
-            sender.send(&request).await?;
-            receiver.next().await
-        });
+        tokio::spawn(async move { cmand.ask(request).await });
     }
 
     /// Restores another node's storage access, for the request with this number.
@@ -342,72 +341,6 @@ impl Agents {
     pub(crate) fn sender(&self) -> &mpsc::Sender<Report> {
         &self.sender
     }
-
-    /// Asks the devices of this plan again and again, each at its interval, whether they answer;
-    /// and no others any more.
-    pub(crate) fn watch(&mut self, plan: &Plan, own: NodeId) {
-        let earlier = std::mem::take(&mut self.watches);
-        earlier.iter().for_each(AbortHandle::abort);
-        for device in plan.devices.iter().filter(|it| !it.call.is_reservation()) {
-            self.watch_one(device, own, &plan.known);
-        }
-    }
-
-    fn watch_one(&mut self, device: &Device, own: NodeId, known: &BTreeMap<String, Metadata>) {
-        let Some(interval) = device.interval else {
-            return;
-        };
-        let (call, sender) = (device.call.clone(), self.sender.clone());
-        let checks = device.checks(own);
-        let can_monitor = known
-            .get(&call.agent)
-            .is_none_or(|agent| agent.knows(Action::Monitor));
-        let action = if can_monitor {
-            Action::Monitor
-        } else {
-            Action::Status
-        };
-        let task = tokio::spawn(async move {
-            loop {
-                let failures = check(&checks, action).await;
-                let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-                let report = Report::Device {
-                    device: call.device.clone(),
-                    at: at.map_or(0, |since| since.as_secs()),
-                    failures,
-                };
-                if sender.send(report).await.is_err() {
-                    return;
-                }
-                tokio::time::sleep(interval).await;
-            }
-        });
-        self.watches.push(task.abort_handle());
-    }
-}
-
-impl Drop for Agents {
-    fn drop(&mut self) {
-        self.watches.iter().for_each(AbortHandle::abort);
-    }
-}
-
-/// Runs a device's checks, and returns the failures.
-async fn check(
-    checks: &[(Option<(NodeId, String)>, AgentCall)],
-    action: Action,
-) -> BTreeMap<Option<NodeId>, String> {
-    let mut failures = BTreeMap::new();
-    for (subject, call) in checks {
-        // A device that reports "off" has answered.
-        if let Outcome::Failure(why) = fence_agent::run(call, action).await {
-            match subject {
-                Some((node, name)) => failures.insert(Some(*node), format!("for {name}: {why}")),
-                None => failures.insert(None, why),
-            };
-        }
-    }
-    failures
 }
 
 /// Runs the action `on` of each call, in order.
@@ -523,15 +456,11 @@ where
         // Sending fails only while the daemon exits.
         let report = async |report| drop(reports.send(report).await);
         let leave = async |progress: Progress| {
-            let owes_power_on = progress.owes_power_on;
-            let limit_ms = u64::try_from(progress.limit.as_millis()).unwrap_or(u64::MAX);
+            let cut = progress.cut;
             permit(progress).await?;
-            if owes_power_on {
-                report(Report::Power(power::Input::SwitchingOff(
-                    switch.clone(),
-                    limit_ms,
-                )))
-                .await;
+            if let Some(cut) = cut {
+                let input = power::Input::SwitchingOff(switch.clone(), cut);
+                report(Report::Power(input)).await;
             }
             Ok(())
         };
@@ -543,6 +472,7 @@ where
                 watchdog
                     .fence(node, probe, permit(watchdog.progress(&level)))
                     .await
+                    .map(|()| Fenced::default())
             }
             None => {
                 level
@@ -550,23 +480,31 @@ where
                     .await
             }
         };
-        if result.is_ok() && end == End::Boot {
+        if let (Ok(fenced), End::Boot) = (result.clone(), end) {
+            if fenced.found_off {
+                let input = plugs::Input::FoundOff(switch.clone(), level.index);
+                report(Report::Plug(input)).await;
+            }
             let lives = probe.lives().await;
             if lives == Ok(true) && level.watchdog.is_none() {
                 report(Report::Refuted(probe.node, level.index)).await;
             }
             // This also restores the power of a machine behind a wrong plug.
             if level.power_on().next().is_some() {
-                report(Report::Power(power::Input::Off(switch.clone()))).await;
+                let input = match fenced.found_off {
+                    true => power::Input::FoundOff(switch.clone()),
+                    false => power::Input::Off(switch.clone()),
+                };
+                report(Report::Power(input)).await;
             }
             result = match lives {
                 Ok(true) => Err(REFUTED.to_owned()),
-                Ok(false) => Ok(()),
+                Ok(false) => Ok(fenced),
                 Err(why) => Err(why),
             };
         }
         match result {
-            Ok(()) => {
+            Ok(_) => {
                 let name = name.clone();
                 let success = success(level.index, end);
                 return Ok(Done {

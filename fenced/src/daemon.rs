@@ -7,6 +7,7 @@ mod reports;
 mod requests;
 mod storage;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,8 +35,12 @@ use nix::time::ClockId;
 use crate::agent::Agents;
 use crate::devices::Devices;
 use crate::journal::Journal;
+use crate::monitor::Monitor;
 use crate::operations::Operations;
 use crate::power::PowerOn;
+use crate::queries::Answer;
+use crate::queries::Cmand;
+use crate::queries::Queries;
 use crate::readiness::Readiness;
 use crate::reload::Reload;
 use crate::settings::Settings;
@@ -104,6 +109,10 @@ pub(crate) struct Daemon {
     server: Server<Request>,
     cmand: cmand_client::Connection,
     session: Session,
+    queries: Queries,
+    /// The queries that cmand has yet to answer, by the id of their request.
+    asked: BTreeMap<u64, Answer>,
+    monitor: Monitor,
     log: Log,
     agents: Agents,
     state_file: StateFile,
@@ -134,8 +143,9 @@ impl Daemon {
         settings.prepare().await;
         settings.complain();
 
-        let mut agents = Agents::new(&paths.cmand);
-        agents.watch(&settings.plan, settings.domain.node);
+        let (asker, queries) = Cmand::new();
+        let mut agents = Agents::new(asker, &paths.cmand);
+        let monitor = Monitor::start(&settings.plan, settings.domain.node, agents.sender());
         agents.set_watchdog(settings.watchdog.clone());
 
         let mut cmand = cmand_client::connect(&paths.cmand).await?;
@@ -164,6 +174,9 @@ impl Daemon {
             server,
             cmand,
             session,
+            queries,
+            asked: BTreeMap::new(),
+            monitor,
             log,
             agents,
             state_file,
@@ -196,8 +209,9 @@ impl Daemon {
                     Ok(frame) => self.handle_cmand(frame).await,
                     Err(error) => Err(error.into()),
                 },
+                Some((request, answer)) = self.queries.recv() => self.ask(&request, answer).await,
                 input = self.server.next() => Ok(self.handle_client(input)),
-                Some(report) = self.agents.next() => Ok(self.handle_report(report)),
+                Some(report) = self.agents.next() => self.handle_report(report).await,
                 input = self.storage.helper.next() => Ok(Some(Input::Storage(input))),
                 () = tokio::time::sleep(timer) => Ok(Some(Input::Timeout)),
                 _ = signals.told_to_end() => { is_told_to_end = true; Ok(None) }
@@ -271,13 +285,28 @@ impl Daemon {
         self.settings.name(node)
     }
 
+    async fn ask(
+        &mut self,
+        request: &cmand_client::Request,
+        answer: Answer,
+    ) -> Result<Option<Input>, DaemonError> {
+        let id = self.cmand.0.send(request).await?;
+        self.asked.insert(id, answer);
+        Ok(None)
+    }
+
     async fn handle_cmand(
         &mut self,
         frame: ServerFrame<cmand_client::Reply, Event>,
     ) -> Result<Option<Input>, DaemonError> {
         let event = match frame {
             ServerFrame::Event(event) => event,
-            ServerFrame::Reply { reply, .. } => {
+            ServerFrame::Reply { id, reply } => {
+                if let Some(answer) = self.asked.remove(&id) {
+                    // The task may have been cancelled.
+                    let _ = answer.send(reply);
+                    return Ok(None);
+                }
                 return reply.map(|_| None).map_err(DaemonError::Refused);
             }
         };

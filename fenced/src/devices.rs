@@ -35,7 +35,7 @@ impl Devices {
             let untested = device
                 .checks(own)
                 .into_iter()
-                .map(|(node, _)| node.map(|it| it.0))
+                .map(|check| check.node())
                 .collect();
             (
                 device.call.device.clone(),

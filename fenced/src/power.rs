@@ -9,9 +9,11 @@ use cluster_rt::config::Action;
 use cluster_rt::state_writer::StateWriter;
 use fence_agent::AgentCall;
 use fence_agent::Outcome;
+use fence_agent::Plan;
 use fenced_core::power::Job;
 use fenced_core::power::Output;
 use fenced_core::power::Owed;
+use fenced_core::power::Switch;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -30,6 +32,8 @@ pub(crate) struct PowerOn {
     writer: StateWriter,
     /// The running jobs, by number.
     tasks: BTreeMap<u64, AbortHandle>,
+    /// The supplies that are owed an `on`, but that a push has taken out of their method.
+    removed: BTreeMap<Switch, Vec<AgentCall>>,
 }
 
 impl PowerOn {
@@ -41,8 +45,45 @@ impl PowerOn {
             Ok(_) => StateWriter::start(path, COST)?,
             Err(error) => StateWriter::start_preserving(path, COST, &error.to_string(), REMEDY)?,
         };
-        let tasks = BTreeMap::new();
-        Ok((Self { writer, tasks }, saved.unwrap_or_default()))
+        let power_on = Self {
+            writer,
+            tasks: BTreeMap::new(),
+            removed: BTreeMap::new(),
+        };
+        Ok((power_on, saved.unwrap_or_default()))
+    }
+
+    /// Keeps the calls for these debts that the new plan lacks, unless their device is gone too.
+    pub(crate) fn retain_supplies<'a>(
+        &mut self,
+        debts: impl Iterator<Item = &'a Switch>,
+        old: &Plan,
+        new: &Plan,
+    ) {
+        let mut removed = BTreeMap::new();
+        for switch in debts {
+            let current = new.power_on(switch.node, &switch.method);
+            let mut calls = self.calls(switch, old);
+            calls.retain(|call| !current.iter().any(|other| other.has_supply_of(call)));
+            calls.retain(|call| {
+                new.devices
+                    .iter()
+                    .any(|device| device.call.device == call.device)
+            });
+            removed.insert(switch.clone(), calls);
+        }
+        self.removed = removed;
+    }
+
+    /// Drops what was kept for debts that are paid.
+    pub(crate) fn forget_paid(&mut self, is_owed: impl Fn(&Switch) -> bool) {
+        self.removed.retain(|switch, _| is_owed(switch));
+    }
+
+    fn calls(&self, switch: &Switch, plan: &Plan) -> Vec<AgentCall> {
+        let mut calls = plan.power_on(switch.node, &switch.method);
+        calls.extend(self.removed.get(switch).into_iter().flatten().cloned());
+        calls
     }
 
     pub(crate) fn execute(
@@ -69,7 +110,7 @@ impl PowerOn {
     fn start(&mut self, job: Job, settings: &Settings, reports: mpsc::Sender<Report>) {
         let node = job.switch.node;
         let name = settings.name_or_id(node);
-        let mut calls = settings.plan.power_on(node, &job.switch.method);
+        let mut calls = self.calls(&job.switch, &settings.plan);
         if calls.is_empty() {
             let method = &job.switch.method;
             tracing::warn!(%node, name, method, "the method was changed; check the power by hand");
@@ -125,6 +166,10 @@ async fn run_all(calls: &[AgentCall], action: Action) -> Result<(), String> {
         let device = &call.device;
         match fence_agent::run(call, action).await {
             Outcome::Success => {}
+            Outcome::Off if call.may_resume() => failures.push(format!(
+                "device {device} reports off; the guest may be suspended, so discard any saved \
+                 state before you start it"
+            )),
             Outcome::Off => failures.push(format!("device {device} reports off")),
             Outcome::Failure(why) => failures.push(format!("device {device}: {action}: {why}")),
         }

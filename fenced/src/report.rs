@@ -101,6 +101,7 @@ pub(crate) fn status(
         unfenceable: Vec::new(),
         last_failed: None,
         switched_off: Vec::new(),
+        wrong_plugs: Vec::new(),
     }
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Performs the steps of [`watchdog_core::fencing`]: queries to cmand, and disk I/O.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
@@ -26,7 +26,8 @@ use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::DiskStatus;
 
-use crate::liveness::Probe;
+use crate::queries::Cmand;
+use crate::queries::Probe;
 
 /// The timeout of a query to fenced-watchdog.
 const HOLDER_LIMIT: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ impl Watchdog {
             method: level.name.clone(),
             device: self.config.device_name(),
             action: config::Action::Reboot,
-            owes_power_on: false,
+            cut: None,
             limit: level.limit(),
         }
     }
@@ -110,10 +111,16 @@ impl Watchdog {
     }
 
     /// Checks that a node has armed with the configured settings, and that all disks are shared
-    /// with it and writable.
-    pub(crate) async fn test(&self, cmand: &Path, node: NodeId, name: String) -> Tested {
+    /// with it and writable. `holder` is the socket of fenced-watchdog.
+    pub(crate) async fn test(
+        &self,
+        cmand: &Cmand,
+        holder: PathBuf,
+        node: NodeId,
+        name: String,
+    ) -> Tested {
         let begun = Instant::now();
-        let failure = self.check(cmand, node, name).await.err();
+        let failure = self.check(cmand, holder, node, name).await.err();
         Tested {
             method: self.config.method().to_owned(),
             device: self.config.device_name(),
@@ -125,7 +132,13 @@ impl Watchdog {
         }
     }
 
-    async fn check(&self, cmand: &Path, node: NodeId, name: String) -> Result<(), String> {
+    async fn check(
+        &self,
+        cmand: &Cmand,
+        holder: PathBuf,
+        node: NodeId,
+        name: String,
+    ) -> Result<(), String> {
         let (lease, claim) = query(cmand, node, None, false).await?;
         if !armed(lease).is_some_and(|armed| self.config.is_in_effect(&name, armed)) {
             return Err(format!(
@@ -138,10 +151,9 @@ impl Watchdog {
             return Ok(());
         }
         // Only the holder writes to the disks all the time.
-        let socket = cmand.with_file_name(format!("{DAEMON}.sock"));
         let call = cluster_rt::client::call::<_, protocol::Status, ()>;
         let status =
-            blocking(move || call(DAEMON, &socket, HOLDER_LIMIT, &protocol::Request::Status));
+            blocking(move || call(DAEMON, &holder, HOLDER_LIMIT, &protocol::Request::Status));
         let status = status.await?.map_err(|error| error.to_string())?;
         none_of(status.disks.iter().filter_map(DiskStatus::warning))
     }
@@ -186,7 +198,7 @@ fn armed(lease: Lease) -> Option<Armed> {
 }
 
 /// The terms that a node has armed, if cmand can tell at once. For plans and announcements only.
-pub(crate) async fn armed_terms(cmand: &Path, node: NodeId) -> Option<Terms> {
+pub(crate) async fn armed_terms(cmand: &Cmand, node: NodeId) -> Option<Terms> {
     let answer = tokio::time::timeout(TERMS_LIMIT, query(cmand, node, None, false)).await;
     let (lease, _) = answer.ok()?.ok()?;
     Some(armed(lease)?.terms)
@@ -204,19 +216,17 @@ async fn blocking<T: Send + 'static>(
 }
 
 async fn query(
-    cmand: &Path,
+    cmand: &Cmand,
     node: NodeId,
     boot_id: Option<BootId>,
     revoke: bool,
 ) -> Result<(Lease, Option<Claim>), String> {
-    let cmand = cmand.to_owned();
     let request = Request::PillLease {
         node,
         boot_id,
         revoke,
     };
-    let reply = blocking(move || cmand_client::call(&cmand, &request));
-    match reply.await? {
+    match cmand.ask(request).await {
         Ok(Reply::PillLease(lease, claim)) => Ok((lease, claim)),
         Ok(_) => Err("the reply of cmand does not fit the request".to_owned()),
         Err(error) => Err(format!("cannot query the watchdog lease: {error}")),

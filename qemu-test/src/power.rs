@@ -137,7 +137,7 @@ pub struct PowerEvent {
     pub reply: Reply,
 }
 
-/// All actions of a cluster's switch; clones are the same log.
+/// All actions of a cluster's switch, except for `status`; clones are the same log.
 #[derive(Clone, Debug, Default)]
 pub struct PowerLog {
     events: Arc<Mutex<Vec<PowerEvent>>>,
@@ -190,12 +190,15 @@ async fn carry_out(plugs: impl Plugs, request: Request, by: String, log: PowerLo
         Ok(reply) => reply,
         Err(error) => refusal(request.id, format!("{error:#}")),
     };
-    log.add(PowerEvent {
-        at: Instant::now(),
-        by,
-        request,
-        reply: reply.clone(),
-    });
+    // fenced asks for the status at any time.
+    if request.action != Action::Status {
+        log.add(PowerEvent {
+            at: Instant::now(),
+            by,
+            request,
+            reply: reply.clone(),
+        });
+    }
     reply
 }
 

@@ -322,6 +322,7 @@ impl Fenceds {
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
             Output::Storage(output) => return crate::san::execute(env, node, own.1, output),
             Output::Power(output) => power::execute(env, node, own.1, output),
+            Output::CheckPlug(check) => power::check_plug(env, node, own, check),
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {

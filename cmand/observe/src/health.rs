@@ -386,6 +386,17 @@ impl Findings<'_> {
             let finding = Check::FENCE_CONFIG.fails(complaint);
             self.all.push(finding.shared_as(Topic::FenceConfig));
         }
+        for plug in &status.wrong_plugs {
+            let text = format!(
+                "method {} reports off although {} runs, so it cannot fence that node",
+                plug.method, plug.name
+            );
+            let finding = Check::FENCE_FALSE_SUCCESS
+                .fails(text)
+                .about_node(&plug.name);
+            self.all
+                .push(finding.with_remedy("correct the method's plug, or the host that it asks"));
+        }
         for off in &status.switched_off {
             let text = format!(
                 "a power feed of {} may still be off after its fencing by method {}: {}",

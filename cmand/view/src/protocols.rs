@@ -16,7 +16,7 @@ const NEXT: u16 = cfg!(feature = "next-release") as u16;
 /// Announced in heartbeats.
 pub const CMAND: Versions = Versions::new(5, 5 + NEXT);
 /// Announced in the fence domain's group.
-pub const FENCED: Versions = Versions::new(1, 1 + NEXT);
+pub const FENCED: Versions = Versions::new(1, 2 + NEXT);
 /// Announced in the group of all dlm_controld daemons.
 pub const DLM_CONTROLD: Versions = Versions::new(5, 5 + NEXT);
 /// Announced in hellos.

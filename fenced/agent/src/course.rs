@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cluster_rt::config::Action;
 use cluster_rt::config::Watchdog;
+use fenced_core::power::Cut;
 use tokio::time::Instant;
 use watchdog_core::Terms;
 use watchdog_core::fencing::PENDING_TIMEOUT_MS;
@@ -90,8 +91,15 @@ pub struct Progress {
     pub action: Action,
     /// Longest time the run may take, together with the reads of the status that follow it.
     pub limit: Duration,
-    /// It cuts power that the caller must switch on again: see [`Level::power_on`].
-    pub owes_power_on: bool,
+    /// Set if it cuts power that the caller must switch on again: see [`Level::power_on`].
+    pub cut: Option<Cut>,
+}
+
+/// The success of a method.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Fenced {
+    /// An agent has switched nothing, because its device was off already.
+    pub found_off: bool,
 }
 
 /// Why an attempt did not fence the node.
@@ -172,7 +180,7 @@ impl Level {
             return Duration::from_millis(terms.wait_ms() + PENDING_TIMEOUT_MS) + 2 * extra;
         }
         let before = self.steps.iter().filter(|step| !step.role.is_after());
-        let once: Duration = before.map(Step::own_limit).sum();
+        let once: Duration = before.map(|step| step.call.timeout).sum();
         let pauses = RETRY_PAUSE.saturating_mul(self.attempts.saturating_sub(1));
         let all = once.saturating_mul(self.attempts).saturating_add(pauses);
         self.timeout.map_or(all, |timeout| timeout.min(all))
@@ -196,7 +204,7 @@ impl Level {
         node: &str,
         leave: impl Fn(Progress) -> F,
         run: impl Fn(AgentCall, Action) -> G,
-    ) -> Result<(), String>
+    ) -> Result<Fenced, String>
     where
         F: Future<Output = Result<(), String>>,
         G: Future<Output = Outcome>,
@@ -213,7 +221,7 @@ impl Level {
         let mut attempt = 1;
         loop {
             let why = match self.attempt(node, &left, &leave, &run).await {
-                Ok(()) => return Ok(()),
+                Ok(fenced) => return Ok(fenced),
                 Err(Failure::NoLeave(why)) => return Err(why),
                 Err(Failure::Said(why)) => why,
             };
@@ -235,21 +243,17 @@ impl Level {
         left: &impl Fn() -> Duration,
         leave: &impl Fn(Progress) -> F,
         run: &impl Fn(AgentCall, Action) -> G,
-    ) -> Result<(), Failure>
+    ) -> Result<Fenced, Failure>
     where
         F: Future<Output = Result<(), String>>,
         G: Future<Output = Outcome>,
     {
-        // When the timeout of the last step that switched something ends.
-        let mut deadline = Instant::now();
+        let mut fenced = Fenced::default();
         for (index, step) in self.steps.iter().enumerate() {
             if step.role == Role::PowerOn || self.skips_reservations && step.call.is_reservation() {
                 continue;
             }
             let mut call = step.call.clone();
-            if step.role == Role::ConfirmInTime {
-                call.timeout = deadline.saturating_duration_since(Instant::now());
-            }
             if !step.role.is_after() {
                 call.timeout = call.timeout.min(left());
                 if call.timeout < SHORTEST {
@@ -262,8 +266,14 @@ impl Level {
             } else {
                 let progress = self.progress(index, call.timeout, left());
                 leave(progress).await.map_err(Failure::NoLeave)?;
-                deadline = Instant::now() + call.timeout;
-                switch(node, call, step.action, run).await
+                match run_logged(node, &call, step.action, run).await {
+                    Outcome::Success => Ok(()),
+                    Outcome::Off => {
+                        fenced.found_off |= step.role == Role::PowerOff;
+                        Ok(())
+                    }
+                    Outcome::Failure(why) => Err(why),
+                }
             };
             if let Err(why) = result {
                 let AgentCall { device, agent, .. } = &step.call;
@@ -278,7 +288,7 @@ impl Level {
                 );
             }
         }
-        Ok(())
+        Ok(fenced)
     }
 
     /// Describes the step with this index and timeout. `left` is the method's remaining time.
@@ -286,13 +296,29 @@ impl Level {
         let step = &self.steps[index];
         let following = self.steps[index + 1..].iter();
         let reads = following.take_while(|step| step.action == Action::Status);
-        let reading: Duration = reads.map(Step::own_limit).sum();
+        let reading: Duration = reads.map(|step| step.call.timeout).sum();
+        let limit = timeout + reading.min(left.saturating_sub(timeout));
+        let owes_power_on = step.role == Role::PowerOff && self.power_on().next().is_some();
         Progress {
             method: self.name.clone(),
             device: step.call.device.clone(),
             action: step.action,
-            limit: timeout + reading.min(left.saturating_sub(timeout)),
-            owes_power_on: step.role == Role::PowerOff && self.power_on().next().is_some(),
+            limit,
+            cut: owes_power_on.then(|| self.cut(limit)),
+        }
+    }
+
+    fn cut(&self, limit: Duration) -> Cut {
+        let calls_of = |role: Role| {
+            let steps = self.steps.iter().filter(move |step| step.role == role);
+            steps.map(|step| &step.call)
+        };
+        let is_confirmed = |call: &AgentCall| calls_of(Role::Confirm).any(|read| read == call);
+        Cut {
+            limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
+            may_resume: self.power_on().any(AgentCall::may_resume),
+            is_transferable: calls_of(Role::PowerOff).count() == 1
+                || calls_of(Role::PowerOff).all(is_confirmed),
         }
     }
 }
@@ -309,19 +335,6 @@ async fn run_logged<G: Future<Output = Outcome>>(
     let AgentCall { device, agent, .. } = call;
     tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
     outcome
-}
-
-async fn switch<G: Future<Output = Outcome>>(
-    node: &str,
-    call: AgentCall,
-    action: Action,
-    run: &impl Fn(AgentCall, Action) -> G,
-) -> Result<(), String> {
-    match run_logged(node, &call, action, run).await {
-        Outcome::Success => Ok(()),
-        Outcome::Failure(why) => Err(why),
-        Outcome::Off => Err("unexpected result \"off\" from an action other than status".into()),
-    }
 }
 
 /// Reads the status until the call's timeout, because a device may accept `off` and act later.
@@ -385,7 +398,7 @@ mod tests {
 
     /// Runs a method with these devices, each with a timeout of 5 s. Its `off` returns after 1 s,
     /// and takes effect after `acts_s`. Returns the result, and the announcements.
-    async fn fence_late(devices: usize, acts_s: u64) -> (Result<(), String>, Vec<Progress>) {
+    async fn fence_late(devices: usize, acts_s: u64) -> (Result<Fenced, String>, Vec<Progress>) {
         let known = BTreeMap::from([("bmc".to_owned(), Metadata::parse(POWER).unwrap())]);
         let mut method = method("m", "bmc");
         method.calls = vec![(method.calls[0].0.clone(), None); devices];
@@ -416,18 +429,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn off_and_status_share_one_timeout_and_one_announcement() {
-        let (result, announced) = fence_late(1, 4).await;
-        assert_eq!(result, Ok(()));
-        assert!(matches!(&announced[..], [off] if off.owes_power_on && off.limit.as_secs() == 5));
-        let (result, _) = fence_late(1, 6).await;
+    async fn the_off_of_one_device_is_believed_and_those_of_several_are_confirmed() {
+        let (result, announced) = fence_late(1, 99).await;
+        assert_eq!(result, Ok(Fenced::default()));
+        assert!(matches!(&announced[..], [off] if off.cut.is_some() && off.limit.as_secs() == 5));
+        let (result, _) = fence_late(2, 99).await;
         assert!(result.unwrap_err().contains("still reports on"));
+    }
+
+    #[test]
+    fn only_an_on_that_the_method_would_notice_may_come_from_another_node() {
+        let cut = |agent: &str, metadata: &str, devices| {
+            let known = BTreeMap::from([(agent.to_owned(), Metadata::parse(metadata).unwrap())]);
+            let mut method = method("m", agent);
+            method.calls = vec![(method.calls[0].0.clone(), None); devices];
+            Course::new(Purpose::Victim, &[method], &known).levels[0].cut(Duration::ZERO)
+        };
+        let blind = POWER.replace("<action name='status'/>", "");
+        assert!(cut("pdu", POWER, 1).is_transferable && cut("pdu", POWER, 2).is_transferable);
+        assert!(!cut("pdu", &blind, 2).is_transferable);
+        assert!(cut("fence_virsh", POWER, 1).may_resume && !cut("pdu", POWER, 1).may_resume);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_last_off_of_several_announces_all_reads() {
         let (result, announced) = fence_late(2, 6).await;
-        assert_eq!(result, Ok(()));
+        assert_eq!(result, Ok(Fenced::default()));
         let limits = announced.iter().map(|progress| progress.limit.as_secs());
         assert!(limits.eq([5, 15]));
     }

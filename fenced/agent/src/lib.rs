@@ -12,8 +12,8 @@
 //! # Invariants
 //! 1. A run ends when the agent's main process exits. Any processes that it started are killed.
 //! 2. Secrets are passed only on the agent's standard input, and are scrubbed from its output.
-//! 3. All power supplies of a node are switched off, and verified to be off where the agent
-//!    supports `status`, before the node counts as fenced. The caller switches them on again.
+//! 3. All power supplies of a node are off at the same time before it counts as fenced. The caller
+//!    switches them on again.
 //!
 //! `fenced-core` decides which nodes are fenced and when. `cmand-config` parses the configuration.
 
@@ -32,6 +32,7 @@ mod target;
 mod validation;
 
 pub use course::Course;
+pub use course::Fenced;
 pub use course::Level;
 pub use course::Progress;
 pub use course::Purpose;
@@ -50,6 +51,7 @@ pub use method::End;
 pub use method::Method;
 pub use method::Role;
 pub use method::Step;
+pub use plan::Check;
 pub use plan::Device;
 pub use plan::Plan;
 pub use plan::Question;

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A method: what is done with several devices to fence one node.
 //!
-//! A power method switches all its devices off, and reads their status. The node is then fenced,
-//! and is switched on again later. A plain `reboot` would be believed without a status, would wait
-//! for a machine that cannot power on, and would let a node run on its second supply.
+//! A power method switches all its devices off. The node is then fenced, and is switched on again
+//! later. A plain `reboot` would wait for a machine that cannot power on, and would let a node run
+//! on its second supply.
+//!
+//! The `off` of a method's only device is believed: the stock agents read the status themselves, and
+//! a second run would fail on a slow login, or on a guest that its manager has restarted. Several
+//! devices report their status after the last `off`, because the first may be on again by then.
 //!
 //! A node that is only cut off from its storage may run on. Nothing switches that on again before
 //! somebody has seen to the node, whatever the configuration asks for.
@@ -52,18 +56,6 @@ pub struct Step {
     pub role: Role,
 }
 
-impl Step {
-    /// What it adds to the longest duration of an attempt.
-    #[must_use]
-    pub fn own_limit(&self) -> Duration {
-        if self.role == Role::ConfirmInTime {
-            Duration::ZERO
-        } else {
-            self.call.timeout
-        }
-    }
-}
-
 /// The part of a [`Step`] in its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -73,9 +65,6 @@ pub enum Role {
     Fence,
     /// Reads the status until it is "off".
     Confirm,
-    /// The same for a method's only device, in what is left of the timeout of `off`. The two then
-    /// take no longer than a `reboot`. The turns of a tie follow from that limit.
-    ConfirmInTime,
     /// Switches on something other than power. It runs only after the node was seen to be off.
     Restore,
     /// Switches a power device on. This follows the fencing operation, whatever its result.
@@ -172,12 +161,12 @@ impl Method {
         steps
     }
 
-    /// Why the method's result is not confirmed by a status, or a setting of it has no effect.
+    /// Why the method's steps are not the usual ones, or a setting of it has no effect.
     pub(crate) fn warning(&self, known: &BTreeMap<String, Metadata>) -> Option<&'static str> {
         let [(call, configured)] = &self.calls[..] else {
             let is_harmed = |(call, _): &(AgentCall, _)| {
                 let agent = known.get(&call.agent);
-                agent.is_some_and(|agent| needs_reboot(call, agent))
+                agent.is_some_and(|agent| stock::needs_reboot(&call.agent, agent))
             };
             return self.calls.iter().any(is_harmed).then_some(
                 "a method with several devices switches off and on, and one agent's off is \
@@ -185,7 +174,7 @@ impl Method {
             );
         };
         let agent = known.get(&call.agent)?;
-        if kind(call, known) != Kind::Power || needs_reboot(call, agent) {
+        if kind(call, known) != Kind::Power || stock::needs_reboot(&call.agent, agent) {
             return None;
         }
         let wants_cycle = call
@@ -289,6 +278,7 @@ impl Method {
                 ));
             }
         }
+        found.extend(self.controller_beside_outlet(known));
         for (call, _) in &self.calls {
             let metadata = known.get(&call.agent);
             let mut complaints =
@@ -307,6 +297,31 @@ impl Method {
             }));
         }
         found
+    }
+
+    /// A controller that loses its power can neither report "off" nor switch the node on again.
+    fn controller_beside_outlet(&self, known: &BTreeMap<String, Metadata>) -> Option<String> {
+        let is_controller = |call: &&AgentCall| {
+            let agent = known.get(&call.agent);
+            agent.is_some_and(|agent| target::controls_one_machine(call, agent))
+        };
+        let supplies = self.supplies(known);
+        let (controllers, outlets): (Vec<_>, Vec<_>) = supplies.iter().partition(is_controller);
+        let (controller, outlet) = (&controllers.first()?.device, &outlets.first()?.device);
+        Some(format!(
+            "method {}: device {controller} is the node's controller, and would lose its power \
+             with device {outlet}; give the controller a method of its own",
+            self.name
+        ))
+    }
+
+    /// The calls of the power devices that the method switches off or reboots.
+    pub(crate) fn supplies(&self, known: &BTreeMap<String, Metadata>) -> Vec<AgentCall> {
+        let calls = self.calls.iter().zip(self.actions(known));
+        calls
+            .filter(|((call, _), action)| *action != Action::On && kind(call, known) == Kind::Power)
+            .map(|((call, _), _)| call.clone())
+            .collect()
     }
 
     /// The guaranteed state of the node when this method has succeeded; none: no guarantee.
@@ -393,15 +408,14 @@ fn steps_of_one(
     let Some(agent) = known.get(&call.agent) else {
         return plain;
     };
-    if kind(call, known) != Kind::Power || needs_reboot(call, agent) {
+    if kind(call, known) != Kind::Power || stock::needs_reboot(&call.agent, agent) {
         return plain;
     }
     let off = step(call, Action::Off, Role::PowerOff);
-    let status = step(call, Action::Status, Role::ConfirmInTime);
-    if action == Action::Off && agent.knows(Action::Status) {
-        vec![off, status]
+    if action == Action::Off {
+        vec![off]
     } else if action == Action::Reboot && !is_configured && agent.can_confirm_off() {
-        vec![off, status, step(call, Action::On, Role::PowerOn)]
+        vec![off, step(call, Action::On, Role::PowerOn)]
     } else {
         plain
     }
@@ -410,10 +424,6 @@ fn steps_of_one(
 fn step(call: &AgentCall, action: Action, role: Role) -> Step {
     let call = call.clone();
     Step { call, action, role }
-}
-
-fn needs_reboot(call: &AgentCall, agent: &Metadata) -> bool {
-    agent.prefers_reset() || stock::needs_reboot(&call.agent)
 }
 
 pub(crate) fn has_status(call: &AgentCall, known: &BTreeMap<String, Metadata>) -> bool {
@@ -477,7 +487,7 @@ mod tests {
         use Action::Reboot;
         for (calls, want) in [
             (&[("pdu", Reboot)][..], "reboot0"),
-            (&[("pdu", Off)], "off0 status0"),
+            (&[("pdu", Off)], "off0"),
             (
                 &[("pdu", Reboot), ("pdu", Reboot)],
                 "off0 off1 status0 status1 on0* on1*",
@@ -550,12 +560,36 @@ mod tests {
     }
 
     #[test]
+    fn a_controller_in_the_method_of_its_outlets_is_refused() {
+        let mut known = known();
+        let bmc = KNOWS_STATUS.replace("<actions>", "<parameter name='port_as_ip'/><actions>");
+        known.insert("bmc".into(), Metadata::parse(&bmc).unwrap());
+        let refusal = |agents: [&str; 2]| {
+            method(&agents.map(|agent| (agent, Action::Reboot))).controller_beside_outlet(&known)
+        };
+        let text = refusal(["pdu", "bmc"]).unwrap();
+        assert!(
+            text.contains("device d1 is the node's controller"),
+            "{text}"
+        );
+        for agents in [["pdu", "pdu"], ["bmc", "bmc"], ["bmc", "san"]] {
+            assert_eq!(refusal(agents), None, "{agents:?}");
+        }
+    }
+
+    #[test]
     fn an_agent_whose_off_does_harm_keeps_its_reboot() {
         let resets = KNOWS_STATUS.replace(
             "<actions>",
             "<parameter name='method'><content default='cycle'/></parameter><actions>",
         );
-        for (agent, metadata) in [("fence_gce", resets.as_str()), ("fence_xvm", KNOWS_STATUS)] {
+        let early =
+            KNOWS_STATUS.replace("<actions>", "<parameter name='identity_method'/><actions>");
+        for (agent, metadata) in [
+            ("fence_gce", resets.as_str()),
+            ("fence_xvm", KNOWS_STATUS),
+            ("fence_aws", &early),
+        ] {
             let known = BTreeMap::from([(agent.to_owned(), Metadata::parse(metadata).unwrap())]);
             let mut method = method(&[(agent, Action::On)]);
             method.calls[0].1 = None;

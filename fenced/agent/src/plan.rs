@@ -27,6 +27,7 @@ use fenced_core::turns::Attempt;
 use crate::AgentCall;
 use crate::Course;
 use crate::Delay;
+use crate::Kind;
 use crate::Level;
 use crate::Metadata;
 use crate::MetadataError;
@@ -34,7 +35,6 @@ use crate::Method;
 use crate::Purpose;
 use crate::Source;
 use crate::input::Input;
-use crate::method::Role;
 use crate::validation::Validation;
 
 /// The fence methods of each node.
@@ -67,38 +67,66 @@ struct Sources {
     is_enabled: bool,
 }
 
+/// How often a power device without `monitor_s` is asked for the status of the nodes.
+const STATUS_INTERVAL: Duration = Duration::from_secs(300);
+
+/// When such a device is first asked. The nodes of a starting cluster have joined by then.
+const FIRST_STATUS: Duration = Duration::from_secs(30);
+
 /// A device and how it is watched.
 #[derive(Debug, Clone)]
 pub struct Device {
     /// Asks it, with the options of the device alone.
     pub call: AgentCall,
-    /// Each node's name and call, if the device's own options do not say where it is. Every node
-    /// has its own management controller, for example.
-    pub uses: Vec<(NodeId, String, AgentCall)>,
+    /// The calls that ask it about each node. Empty if `call` says all that can be known.
+    pub uses: Vec<Check>,
+    /// The action of a check.
+    pub action: Action,
+    /// The time until the first check.
+    pub delay: Duration,
     /// `None`: never asked.
     pub interval: Option<Duration>,
     /// Line of the configuration file where it begins.
     pub line: usize,
 }
 
+/// One call of a device's periodic check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Check {
+    /// The node that it is about, and its name.
+    pub subject: Option<(NodeId, String)>,
+    /// The agent and its options.
+    pub call: AgentCall,
+}
+
 impl Device {
-    /// The calls with which a node checks the device, each with the node that it is about. A node
-    /// never fences itself, and often cannot reach its own controller.
+    /// The calls with which a node checks the device. A node never fences itself, and often cannot
+    /// reach its own controller.
     #[must_use]
-    pub fn checks(&self, own: NodeId) -> Vec<(Option<(NodeId, String)>, AgentCall)> {
+    pub fn checks(&self, own: NodeId) -> Vec<Check> {
         if self.uses.is_empty() {
-            return vec![(None, self.call.clone())];
+            let call = self.call.clone();
+            return vec![Check {
+                subject: None,
+                call,
+            }];
         }
-        let others = self.uses.iter().filter(|(node, ..)| *node != own);
-        others
-            .map(|(node, name, call)| (Some((*node, name.clone())), call.clone()))
-            .collect()
+        let is_other = |check: &&Check| check.node() != Some(own);
+        self.uses.iter().filter(is_other).cloned().collect()
+    }
+}
+
+impl Check {
+    /// The node that it is about.
+    #[must_use]
+    pub fn node(&self) -> Option<NodeId> {
+        self.subject.as_ref().map(|(node, _)| *node)
     }
 }
 
 /// Whether a use of a device says more than which plug to switch.
 fn locates_device(used: &FenceUse, input: &Input<'_>) -> bool {
-    let is_plug = |name: &str| ["plug", "port", "nodename", "domain", "uuid"].contains(&name);
+    let is_plug = |name: &str| PLUGS.contains(&name);
     let has_address = input
         .for_device()
         .names()
@@ -110,10 +138,67 @@ fn locates_device(used: &FenceUse, input: &Input<'_>) -> bool {
     !used.options.names().all(is_plug) || needs_address && !has_address
 }
 
+/// The options in which agents take the machine that they are to switch.
+const PLUGS: [&str; 5] = ["plug", "port", "nodename", "domain", "uuid"];
+
 /// The options in which agents take the address of their device.
 const ADDRESSES: [&str; 2] = ["ip", "ipaddr"];
 
+impl Sources {
+    /// A power device is asked for the status of each node, because it may call a running one off.
+    fn device(&self, input: &Input<'_>) -> Device {
+        let call = self.call(input, None);
+        let knows = |action| input.metadata.is_some_and(|agent| agent.knows(action));
+        let reads_power =
+            knows(Action::Status) && Kind::of_call(&call, input.metadata) == Kind::Power;
+        let mut uses = Vec::new();
+        for node in &self.nodes {
+            let all = node.fence.iter().flat_map(|method| &method.devices);
+            for used in all.filter(|used| used.device == input.device.name) {
+                let check = Check {
+                    subject: Some((NodeId(node.id), node.name.clone())),
+                    call: self.call(input, Some((node, &used.options))),
+                };
+                if (reads_power || locates_device(used, input)) && !uses.contains(&check) {
+                    uses.push(check);
+                }
+            }
+        }
+        let reads_nodes = reads_power && !uses.is_empty();
+        let can_monitor = input.metadata.is_none() || knows(Action::Monitor);
+        let (delay, interval) = match input.device.monitor_s {
+            0 => (FIRST_STATUS, reads_nodes.then_some(STATUS_INTERVAL)),
+            seconds => (Duration::ZERO, Some(Duration::from_secs(seconds.into()))),
+        };
+        Device {
+            call,
+            uses,
+            action: if can_monitor && !reads_nodes {
+                Action::Monitor
+            } else {
+                Action::Status
+            },
+            delay,
+            interval,
+            line: input.device.line,
+        }
+    }
+}
+
 impl AgentCall {
+    /// Whether its `on` can continue the boot of a guest that was "off".
+    #[must_use]
+    pub fn may_resume(&self) -> bool {
+        crate::stock::may_resume(&self.agent)
+    }
+
+    /// Whether both calls switch the same supply, even if the device's address has changed.
+    #[must_use]
+    pub fn has_supply_of(&self, other: &Self) -> bool {
+        let is_same = |name: &&str| self.options.open(name) == other.options.open(name);
+        self.device == other.device && PLUGS.iter().all(is_same)
+    }
+
     /// The address of the device, or its name if the agent is told none.
     #[must_use]
     pub fn place(&self) -> &str {
@@ -221,26 +306,7 @@ impl Plan {
             });
             (NodeId(node.id), methods.collect())
         };
-        let devices = inputs.iter().map(|input| {
-            let interval = u64::from(input.device.monitor_s);
-            let mut uses = Vec::new();
-            for node in &self.sources.nodes {
-                let all = node.fence.iter().flat_map(|method| &method.devices);
-                for used in all.filter(|it| it.device == input.device.name) {
-                    let call = self.sources.call(input, Some((node, &used.options)));
-                    let entry = (NodeId(node.id), node.name.clone(), call);
-                    if locates_device(used, input) && !uses.contains(&entry) {
-                        uses.push(entry);
-                    }
-                }
-            }
-            Device {
-                uses,
-                call: self.sources.call(input, None),
-                interval: (interval > 0).then(|| Duration::from_secs(interval)),
-                line: input.device.line,
-            }
-        });
+        let devices = inputs.iter().map(|input| self.sources.device(input));
         self.devices = devices.collect();
         self.methods = self.sources.nodes.iter().map(methods).collect();
     }
@@ -285,6 +351,18 @@ impl Plan {
         named.flat_map(Level::power_on).cloned().collect()
     }
 
+    /// A node's methods whose power devices all report a status, each with the calls of those.
+    #[must_use]
+    pub fn supplies(&self, node: NodeId) -> BTreeMap<&str, Vec<AgentCall>> {
+        let methods = self.methods.get(&node).into_iter().flatten();
+        methods
+            .map(|method| (method.name.as_str(), method.supplies(&self.known)))
+            .filter(|(_, calls)| {
+                !calls.is_empty() && calls.iter().all(|call| self.has_status(call))
+            })
+            .collect()
+    }
+
     /// Whether the agent of a call can report the status.
     #[must_use]
     pub fn has_status(&self, call: &AgentCall) -> bool {
@@ -321,15 +399,8 @@ impl Plan {
     pub fn questions(&self, node: NodeId) -> Vec<Question> {
         let mut questions: Vec<Question> = Vec::new();
         for method in self.methods.get(&node).into_iter().flatten() {
-            let steps = method.steps(&self.known);
-            let shares_timeout = steps.iter().any(|step| step.role == Role::ConfirmInTime);
             for (call, _) in &method.calls {
-                let mut call = call.clone();
-                // The stock agents read the status during `off` too. If that takes more than half
-                // of the timeout, no fencing can succeed.
-                if shares_timeout {
-                    call.timeout /= 2;
-                }
+                let call = call.clone();
                 if questions.iter().all(|question| question.call != call) {
                     questions.push(Question {
                         method: method.name.clone(),

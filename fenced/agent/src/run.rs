@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One run of an agent, from its start to its end or its time limit.
 
+use std::io;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use fence_device::find;
@@ -17,7 +20,11 @@ use tokio::io::AsyncReadExt;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Child;
 use tokio::process::Command;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio::time::timeout_at;
 
 use crate::Source;
 use crate::group;
@@ -43,6 +50,12 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Exit status of `status` for a node that is off.
 const EXIT_OFF: i32 = 2;
+
+/// What the stock agents print if `off` has found the node off, and so has switched nothing.
+const ALREADY_OFF: &str = "Success: Already OFF";
+
+/// How long a device's secrets may take to be read. After that, the planned ones are used.
+const SECRETS_LIMIT: Duration = Duration::from_secs(2);
 
 /// Variables of a service's environment that belong to the service alone: its manager's sockets
 /// and its credentials.
@@ -80,7 +93,7 @@ pub struct AgentCall {
 pub enum Outcome {
     /// Exit status 0; of [`Action::Status`]: the node is on.
     Success,
-    /// Exit status 2 of [`Action::Status`]: the node is off.
+    /// Exit status 2 of [`Action::Status`]: the node is off. Of [`Action::Off`]: it was off already.
     Off,
     /// Anything else, in words without secrets.
     Failure(String),
@@ -89,32 +102,45 @@ pub enum Outcome {
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes
 /// are killed.
 pub async fn run(call: &AgentCall, action: Action) -> Outcome {
-    let current = call.current_options();
-    let options = current.as_ref().unwrap_or(&call.options);
-    let mut command = match command(&call.agent) {
-        Ok(command) => command,
-        Err(error) => return Outcome::Failure(error),
+    let deadline = Instant::now() + call.timeout;
+    let timed_out = || {
+        let seconds = call.timeout.as_secs();
+        Outcome::Failure(format!("timed out after {seconds} s and was killed"))
     };
+    let current = current_options(call).await;
+    let options = current.as_ref().unwrap_or(&call.options);
     let room = OUTPUT_LIMIT + options.longest_secret();
-    let mut running = match Running::start(&mut command, room, call.timeout).await {
-        Ok(running) => running,
-        Err(error) => return Outcome::Failure(format!("cannot be started: {error}")),
+    let start = Running::start(&call.agent, &[], room, call.timeout);
+    let mut running = match timeout_at(deadline, start).await {
+        Ok(Ok(running)) => running,
+        Ok(Err(error)) => return Outcome::Failure(format!("cannot be started: {error}")),
+        Err(_) => return timed_out(),
     };
     let input = options.lines_with(action.name());
-    let ended = tokio::time::timeout(call.timeout, running.converse(&input)).await;
+    let ended = timeout_at(deadline, running.converse(&input)).await;
     let said = running.end().await;
+    let found_off = action == Action::Off && said.stdout.contains(ALREADY_OFF);
     match ended {
-        Err(_) => Outcome::Failure(format!(
-            "timed out after {} s and was killed",
-            call.timeout.as_secs()
-        )),
+        Err(_) => timed_out(),
         Ok(Err(error)) => Outcome::Failure(format!("cannot wait for the agent: {error}")),
+        Ok(Ok(status)) if status.success() && found_off => Outcome::Off,
         Ok(Ok(status)) if status.success() => Outcome::Success,
         Ok(Ok(status)) if action == Action::Status && status.code() == Some(EXIT_OFF) => {
             Outcome::Off
         }
         Ok(Ok(status)) => Outcome::Failure(failure(status, &said, options)),
     }
+}
+
+/// Reads the secrets on another thread, because their disk may have stalled.
+async fn current_options(call: &AgentCall) -> Option<Options> {
+    call.source.as_ref()?;
+    let limit = SECRETS_LIMIT.min(call.timeout / 2);
+    let (call, (sender, receiver)) = (call.clone(), oneshot::channel());
+    // Unlike a blocking task, a thread does not delay the daemon's exit.
+    let read = move || drop(sender.send(call.current_options()));
+    thread::Builder::new().spawn(read).ok()?;
+    tokio::time::timeout(limit, receiver).await.ok()?.ok()?
 }
 
 /// Asks an agent for its metadata.
@@ -125,12 +151,13 @@ pub async fn metadata(agent: &str) -> Result<Metadata, MetadataError> {
     if agent == fence_device::RESERVATION {
         return Metadata::parse(crate::reservation::METADATA);
     }
-    let mut command = command(agent).map_err(MetadataError::Start)?;
-    command.args(["-o", "metadata"]);
-    let mut running = Running::start(&mut command, METADATA_LIMIT, METADATA_TIMEOUT)
+    let deadline = Instant::now() + METADATA_TIMEOUT;
+    let start = Running::start(agent, &["-o", "metadata"], METADATA_LIMIT, METADATA_TIMEOUT);
+    let mut running = timeout_at(deadline, start)
         .await
-        .map_err(|error| MetadataError::Start(error.to_string()))?;
-    let ended = tokio::time::timeout(METADATA_TIMEOUT, running.converse("")).await;
+        .map_err(|_| MetadataError::Time(METADATA_TIMEOUT))?
+        .map_err(|error| MetadataError::Start(format!("cannot be started: {error}")))?;
+    let ended = timeout_at(deadline, running.converse("")).await;
     let said = running.end().await;
     match ended {
         Err(_) => Err(MetadataError::Time(METADATA_TIMEOUT)),
@@ -160,9 +187,9 @@ fn in_one_line(said: &str) -> String {
 }
 
 /// The agent as a command, in the environment that this service has, less what is its own.
-fn command(agent: &str) -> Result<Command, String> {
+fn command(agent: &str) -> io::Result<Command> {
     let program = find(agent)
-        .ok_or_else(|| format!("cannot be started: no executable {agent:?} found on PATH"))?;
+        .ok_or_else(|| io::Error::other(format!("no executable {agent:?} found on PATH")))?;
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if !is_for_agents(&name.to_string_lossy()) {
@@ -185,6 +212,8 @@ struct Running {
     control_group: Option<ControlGroup>,
     stdout: Reader,
     stderr: Reader,
+    /// Keeps the thread alive that has started the agent. The agent is killed when that ends.
+    _parent: mpsc::Sender<()>,
 }
 
 /// The output of an agent.
@@ -194,8 +223,34 @@ struct Said {
 }
 
 impl Running {
-    /// Starts it. At most `room` bytes of each of its streams are kept.
-    async fn start(command: &mut Command, room: usize, limit: Duration) -> std::io::Result<Self> {
+    /// Starts it on a thread of its own, because finding and loading a program waits for the disk.
+    /// At most `room` bytes of each of its streams are kept.
+    async fn start(
+        agent: &str,
+        arguments: &'static [&'static str],
+        room: usize,
+        limit: Duration,
+    ) -> io::Result<Self> {
+        let (agent, runtime) = (agent.to_owned(), Handle::current());
+        let (sender, started) = oneshot::channel();
+        thread::Builder::new().spawn(move || {
+            let _context = runtime.enter();
+            let (parent, dropped) = mpsc::channel();
+            let running = command(&agent)
+                .and_then(|mut command| Self::spawn(command.args(arguments), room, limit, parent));
+            // If the caller has given up, this kills the agent before it has its options.
+            drop(sender.send(running));
+            let _ = dropped.recv();
+        })?;
+        started.await.map_err(io::Error::other)?
+    }
+
+    fn spawn(
+        command: &mut Command,
+        room: usize,
+        limit: Duration,
+        parent: mpsc::Sender<()>,
+    ) -> io::Result<Self> {
         command
             .current_dir(Path::new("/"))
             .stdin(Stdio::piped())
@@ -219,11 +274,12 @@ impl Running {
             stdout: Reader::new(child.stdout.take(), room),
             stderr: Reader::new(child.stderr.take(), room),
             child,
+            _parent: parent,
         })
     }
 
     /// Feeds it and waits until its own process has ended.
-    async fn converse(&mut self, input: &str) -> std::io::Result<ExitStatus> {
+    async fn converse(&mut self, input: &str) -> io::Result<ExitStatus> {
         let stdin = self.child.stdin.take();
         let feed = async move {
             if let Some(mut stdin) = stdin {

@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use crate::Metadata;
+
 /// Waits for a message from a node's dump kernel.
 pub(crate) const KDUMP: &str = "fence_kdump";
 
@@ -43,9 +45,34 @@ const NEED_REBOOT: [&str; 4] = [
     "fence_xvm",
 ];
 
-/// Whether only the agent's own `reboot` resets a node without harm.
-pub(crate) fn needs_reboot(agent: &str) -> bool {
-    NEED_REBOOT.contains(&program(agent))
+/// Power agents that call a suspended, saved or hibernated guest "off". Their `on` resumes it.
+const MAY_RESUME: [&str; 11] = [
+    AWS,
+    "fence_azure_arm",
+    "fence_ovm",
+    PVE,
+    "fence_skalar",
+    "fence_vbox",
+    "fence_virsh",
+    "fence_vmware",
+    "fence_vmware_rest",
+    "fence_vmware_soap",
+    "fence_vmware_vcloud",
+];
+
+const AWS: &str = "fence_aws";
+
+/// Whether only the agent's own `reboot` resets a node reliably and without harm.
+pub(crate) fn needs_reboot(agent: &str, metadata: &Metadata) -> bool {
+    // Since it has this option, the agent calls an instance "off" that is still shutting down. Its
+    // `reboot` fails in that state.
+    let returns_early = program(agent) == AWS && metadata.parameter("identity_method").is_some();
+    returns_early || metadata.prefers_reset() || NEED_REBOOT.contains(&program(agent))
+}
+
+/// Whether the agent's `on` can continue a boot that its `off` has found "off".
+pub(crate) fn may_resume(agent: &str) -> bool {
+    MAY_RESUME.contains(&program(agent))
 }
 
 /// The file name of an agent's program.

@@ -131,7 +131,7 @@ fn has_numeric_key(options: &Options, agent: &Metadata) -> bool {
 }
 
 /// Whether the agent talks to the management controller of one machine.
-fn controls_one_machine(call: &AgentCall, agent: &Metadata) -> bool {
+pub(crate) fn controls_one_machine(call: &AgentCall, agent: &Metadata) -> bool {
     agent.parameter("port_as_ip").is_some() && !stock::needs_plug(&call.agent)
 }
 

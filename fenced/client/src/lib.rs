@@ -404,6 +404,19 @@ pub struct Status {
     /// The power methods that this node has switched off, and has failed to switch on again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub switched_off: Vec<SwitchedOff>,
+    /// The power methods that this node does not use, because they said "off" for a running node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_plugs: Vec<WrongPlug>,
+}
+
+/// A power method whose devices have all said "off" while its node ran.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct WrongPlug {
+    /// Name of the node.
+    pub name: String,
+    /// Name of the method.
+    pub method: String,
 }
 
 /// A power method whose devices may still be off after a fencing.

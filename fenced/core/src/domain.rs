@@ -198,7 +198,7 @@ impl Domain {
             Message::Open { number, .. } => {
                 fx.extend((is_own && self.is_sound()).then_some(Effect::Open { number }));
             }
-            Message::Uses { .. } => {}
+            Message::Uses { .. } | Message::Owes { .. } => {}
             Message::Knows { protocol } => self.protocols.note(from, protocol),
             Message::Accuse {
                 node,
@@ -375,6 +375,11 @@ impl Domain {
         let boot = self.boot_of(node);
         self.refuted.add(node, boot, [method]);
         fx.extend(self.refuted.announcement(node, boot));
+    }
+
+    /// Allows a refuted method again on this node.
+    pub(crate) fn allow_method(&mut self, node: NodeId, method: u32) {
+        self.refuted.remove(node, method);
     }
 
     /// Cancels this daemon's operation against a victim, if that waits for an announcement. Its

@@ -30,11 +30,14 @@
 //!    For a limited time it reports none until all cluster members have (`domain/unheard.rs`).
 //! 8. A daemon reports a state ([`Domain::state`] with a view above 0) only after it has received
 //!    the domain's state or has formed the domain.
-//! 9. What a daemon has switched off, it switches on again or reports ([`power`]).
+//! 9. What a daemon has switched off, it switches on again or reports, and others do that if it is
+//!    lost ([`power`]).
+//! 10. A method that says "off" for a running member is not used against it ([`plugs`]).
 
 pub mod domain;
 pub mod node;
 pub mod past;
+pub mod plugs;
 pub mod power;
 pub mod run;
 pub mod snapshot;

@@ -33,9 +33,13 @@ use crate::NodeId;
 use crate::domain::Domain;
 use crate::domain::Effect;
 use crate::domain::commands::Undelivered;
+use crate::plugs::Plugs;
 use crate::power;
 use crate::power::Debts;
+use crate::power::Sureties;
 use crate::victim::How;
+use crate::wire::Message;
+use crate::wire::OWES_PROTOCOL;
 use storage_core::Storage;
 
 /// The group that all fence daemons join.
@@ -60,6 +64,8 @@ struct Parts {
     unfencing: Unfencing,
     storage: Option<Storage>,
     debts: Debts,
+    sureties: Sureties,
+    plugs: Plugs,
     reload: Reload,
     published: Published,
 }
@@ -75,6 +81,7 @@ impl Node {
             .storage
             .clone()
             .map(|it| Storage::new(settings.domain.node, it, stored.luns));
+        let sureties = Sureties::new(settings.domain.node);
         let reload = Reload::new(settings);
         let parts = Parts {
             requests: Requests::default(),
@@ -83,6 +90,8 @@ impl Node {
             reload,
             storage,
             debts: Debts::new(stored.owed),
+            sureties,
+            plugs: Plugs::default(),
             published: Published::default(),
         };
         Self { domain, parts }
@@ -117,6 +126,7 @@ impl Node {
             self.parts
                 .debts
                 .next_timeout(|node| self.domain.activity(node)),
+            self.parts.plugs.next_timeout(&self.domain),
         ];
         all.into_iter().flatten().min()
     }
@@ -151,6 +161,19 @@ impl Node {
         self.parts.debts.failures()
     }
 
+    /// The methods that this daemon may have to switch on again.
+    pub fn debts(&self) -> impl Iterator<Item = &power::Switch> {
+        self.parts
+            .debts
+            .switches()
+            .chain(self.parts.sureties.switches())
+    }
+
+    /// The methods that have said "off" for a running node, and so must not be used.
+    pub fn wrong_plugs(&self) -> impl Iterator<Item = &power::Switch> {
+        self.parts.plugs.wrong()
+    }
+
     /// The failure of a client for which this daemon must keep running, if there is one.
     #[must_use]
     pub fn guarded_failure(&self) -> Option<&str> {
@@ -179,8 +202,17 @@ impl Parts {
         match input {
             Input::View(view) => domain.handle_view(now, view, fx),
             Input::Quorum(is_quorate) => domain.handle_quorum(now, is_quorate, fx),
-            Input::Group(group) => domain.handle_group(now, &group, fx),
-            Input::Message(from, message) => domain.handle_message(now, from, *message, fx),
+            Input::Group(group) => {
+                self.sureties.handle_group(now, &group, &mut self.debts);
+                domain.handle_group(now, &group, fx);
+            }
+            Input::Message(from, message) => {
+                if let Message::Owes { debts } = *message {
+                    self.sureties.handle_announcement(now, from, debts);
+                } else {
+                    domain.handle_message(now, from, *message, fx);
+                }
+            }
             Input::Returned {
                 node,
                 incarnation,
@@ -193,7 +225,11 @@ impl Parts {
             Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
             Input::Refuted(node, method) => domain.handle_refuted(node, method, fx),
+            Input::Plug(input) => self.plugs.handle(now, input, domain),
             Input::Power(input) => {
+                if matches!(input, power::Input::SwitchingOff(..)) {
+                    self.sureties.note_switching_off();
+                }
                 let output = self.debts.handle(now, input);
                 cx.out.extend(output.map(Output::Power));
             }
@@ -276,6 +312,7 @@ impl Parts {
         self.route_effects(cx);
         if let Some(settings) = self.reload.poll(cx.domain) {
             cx.out.push(Output::Reconfigured);
+            self.plugs.note_reconfigured(cx.now);
             cx.domain
                 .reconfigure(cx.now, settings.domain.clone(), &mut cx.effects);
             if let Some((storage, new)) = self.storage.as_mut().zip(settings.storage.clone()) {
@@ -286,6 +323,8 @@ impl Parts {
         }
         self.unfencing.poll(cx);
         self.pay_debts(cx);
+        let checks = self.plugs.poll(cx.now, cx.domain);
+        cx.out.extend(checks.into_iter().map(Output::CheckPlug));
         self.clients.publish(cx, self.awaits_unfencing());
         self.published.update(cx);
         self.requests.poll(cx, &self.reload);
@@ -293,6 +332,9 @@ impl Parts {
     }
 
     fn pay_debts(&mut self, cx: &mut Context) {
+        if !cx.domain.is_quorate() {
+            self.sureties.handle_lost_quorum(cx.now, &mut self.debts);
+        }
         for output in self.debts.poll(cx.now, |node| cx.domain.activity(node)) {
             if let power::Output::Start(job) = &output
                 && !job.only_reads
@@ -301,6 +343,15 @@ impl Parts {
             }
             cx.out.push(Output::Power(output));
         }
+        if cx.domain.may_fence() && cx.domain.protocol() >= OWES_PROTOCOL {
+            cx.effects
+                .extend(self.sureties.poll(&self.debts).map(Effect::Send));
+        }
+    }
+
+    fn note_acknowledged(&mut self, node: NodeId) {
+        self.debts.note_acknowledged(node);
+        self.sureties.note_acknowledged(node);
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the driver gets the rest")]
@@ -311,10 +362,10 @@ impl Parts {
                 Effect::Answered { request } => self.requests.handle_delivered(*request),
                 Effect::Open { number } => self.unfencing.handle_delivered(cx, *number),
                 Effect::Cleared { node, record } if record.how == How::Override => {
-                    self.debts.note_acknowledged(*node);
+                    self.note_acknowledged(*node);
                 }
                 Effect::TieBroken { tie, fencing } if fencing.method.is_none() => {
-                    self.debts.note_acknowledged(tie.node);
+                    self.note_acknowledged(tie.node);
                 }
                 _ => {}
             }

@@ -1,19 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Switches on what this daemon has switched off.
+//! Switches on what a fencing has switched off.
 //!
-//! A power method fences by `off` and `status`. Its `on` is not part of the fencing: it is a
-//! *debt*, which begins with the `off` and outlasts a failure, a cancellation and the daemon
-//! itself.
+//! A power method fences by `off`. Its `on` is not part of the fencing: it is a *debt*, which begins
+//! with the `off` and outlasts a failure, a cancellation and the daemon itself. Other daemons take
+//! it over if this one is lost (`power/sureties.rs`).
 //!
 //! 1. The `on` runs when the method has succeeded. Many devices serve one login at a time, so other
 //!    victims on the same device go first, and one `on` runs at a time.
 //! 2. Otherwise it waits while the node is still being fenced. A slow device may yet carry out the
-//!    `off`, and the next attempt then only has to read the status.
+//!    `off`, and the next attempt then succeeds.
 //! 3. An `on` that begins before the `off` is confirmed or has timed out is repeated after that,
 //!    because the device may carry out the two in the wrong order. A restarted daemon first waits
 //!    for the timeout, and meanwhile learns whether the node is still being fenced.
 //! 4. After [`ATTEMPTS`] failures, or an operator's acknowledgement, somebody may be working on the
 //!    machine. The status is then only read, and the debt is reported until the device is on.
+//! 5. The same holds for a device that calls a suspended guest "off", until its agent reports that
+//!    it has switched the guest off. An `on` would otherwise resume a boot that counts as fenced.
+
+mod sureties;
+
+pub(crate) use sureties::Sureties;
 
 use std::collections::BTreeMap;
 
@@ -50,13 +56,27 @@ pub struct Owed {
     pub off_ms: u64,
 }
 
+/// What is known about an `off` before it begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cut {
+    /// Its timeout, in milliseconds.
+    pub limit_ms: u64,
+    /// The `on` would resume a guest that is only suspended.
+    pub may_resume: bool,
+    /// Another node may run the `on`, because no `on` can make the method succeed wrongly. That
+    /// needs one device, or a status of each after the last `off`.
+    pub is_transferable: bool,
+}
+
 /// What the agents report.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// An `off` begins, with this timeout in milliseconds.
-    SwitchingOff(Switch, u64),
-    /// The method has succeeded: all its devices are off.
+    /// An `off` begins.
+    SwitchingOff(Switch, Cut),
+    /// The method has succeeded: it has switched all its devices off.
     Off(Switch),
+    /// The method has succeeded, but a device was off already.
+    FoundOff(Switch),
     /// The result of the [`Job`] with this number.
     Ended(u64, Result<(), String>),
 }
@@ -94,6 +114,8 @@ pub(crate) struct Activity {
     pub(crate) is_device_needed: bool,
     /// It is a member of the cluster, in a boot that was not fenced.
     pub(crate) is_running: bool,
+    /// An operator has acknowledged its fencing, and it has not joined since.
+    pub(crate) is_acknowledged: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -114,6 +136,10 @@ struct Debt {
     /// The timeout of the `off`.
     off_ms: u64,
     attempts_left: u32,
+    /// It gets its attempts when the method has switched the devices off.
+    is_withheld: bool,
+    /// See [`Cut::is_transferable`].
+    is_transferable: bool,
     /// The earliest start of the next job.
     not_before: Instant,
     running: Option<Running>,
@@ -129,6 +155,8 @@ impl Debt {
             overlaps_earlier_off: false,
             off_ms,
             attempts_left,
+            is_withheld: false,
+            is_transferable: false,
             not_before: Instant::default(),
             running: None,
             failure: None,
@@ -139,6 +167,14 @@ impl Debt {
         self.is_confirmed = true;
         if !self.overlaps_earlier_off {
             self.late_off_until = now;
+        }
+    }
+
+    fn owed(&self, switch: &Switch) -> Owed {
+        Owed {
+            switch: switch.clone(),
+            attempts_left: self.attempts_left,
+            off_ms: self.off_ms,
         }
     }
 
@@ -175,8 +211,11 @@ impl Debts {
 
     pub(crate) fn handle(&mut self, now: Instant, input: Input) -> Option<Output> {
         match input {
-            Input::SwitchingOff(switch, limit_ms) => {
-                let mut debt = Debt::new(now, limit_ms, ATTEMPTS);
+            Input::SwitchingOff(switch, cut) => {
+                let attempts = if cut.may_resume { 0 } else { ATTEMPTS };
+                let mut debt = Debt::new(now, cut.limit_ms, attempts);
+                debt.is_withheld = cut.may_resume;
+                debt.is_transferable = cut.is_transferable;
                 if let Some(earlier) = self.all.get(&switch) {
                     debt.overlaps_earlier_off = now < earlier.late_off_until;
                     debt.late_off_until = debt.late_off_until.max(earlier.late_off_until);
@@ -184,7 +223,14 @@ impl Debts {
                 let earlier = self.all.insert(switch, debt)?;
                 return Some(Output::Cancel(earlier.running?.number));
             }
-            Input::Off(switch) => self.all.get_mut(&switch)?.confirm(now),
+            Input::Off(switch) => {
+                let debt = self.all.get_mut(&switch)?;
+                debt.confirm(now);
+                if std::mem::take(&mut debt.is_withheld) {
+                    debt.attempts_left = ATTEMPTS;
+                }
+            }
+            Input::FoundOff(switch) => self.all.get_mut(&switch)?.confirm(now),
             Input::Ended(number, result) => self.finish(now, number, result),
         }
         None
@@ -211,8 +257,28 @@ impl Debts {
         for (switch, debt) in &mut self.all {
             if switch.node == node {
                 debt.attempts_left = 0;
+                debt.is_withheld = false;
             }
         }
+    }
+
+    /// Takes over a debt that another daemon announced at this time. That daemon may still be
+    /// switching off until the timeout.
+    fn adopt(&mut self, announced_at: Instant, owed: Owed) {
+        let mut debt = Debt::new(announced_at, owed.off_ms, owed.attempts_left);
+        debt.not_before = debt.late_off_until;
+        debt.is_transferable = true;
+        self.all.entry(owed.switch).or_insert(debt);
+    }
+
+    /// The debts that another daemon may take over.
+    fn transferable(&self) -> Vec<Owed> {
+        let debts = self.all.iter().filter(|(_, debt)| debt.is_transferable);
+        debts.map(|(switch, debt)| debt.owed(switch)).collect()
+    }
+
+    pub(crate) fn switches(&self) -> impl Iterator<Item = &Switch> {
+        self.all.keys()
     }
 
     /// Starts the next job, if it is due.
@@ -233,12 +299,7 @@ impl Debts {
             let activity = activity(switch.node);
             out.push(Output::Start(self.start(now, switch, activity)));
         }
-        let owed = self.all.iter().map(|(switch, debt)| Owed {
-            switch: switch.clone(),
-            attempts_left: debt.attempts_left,
-            off_ms: debt.off_ms,
-        });
-        let owed = Vec::from_iter(owed);
+        let owed = Vec::from_iter(self.all.iter().map(|(switch, debt)| debt.owed(switch)));
         if owed != self.saved {
             self.saved = owed.clone();
             out.push(Output::Save(owed));
@@ -248,6 +309,10 @@ impl Debts {
 
     fn start(&mut self, now: Instant, switch: Switch, activity: Activity) -> Job {
         let debt = self.all.get_mut(&switch).expect("it is due");
+        // This daemon may have been down during the acknowledgement.
+        if activity.is_acknowledged {
+            debt.attempts_left = 0;
+        }
         self.last_number += 1;
         debt.running = Some(Running {
             number: self.last_number,

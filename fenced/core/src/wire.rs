@@ -27,13 +27,17 @@ use serde::Serialize;
 use crate::BootId;
 use crate::Incarnation;
 use crate::NodeId;
+use crate::power::Owed;
 use crate::run::RunId;
 use crate::snapshot::Contents;
 use crate::victim::Record;
 use crate::victim::Victim;
 
-/// The protocol that every member knows. All present messages belong to it.
+/// The protocol that every member knows.
 pub const FIRST_PROTOCOL: u32 = protocols::FENCED.min as u32;
+
+/// The protocol that brought [`Message::Owes`].
+pub const OWES_PROTOCOL: u32 = 2;
 
 /// The highest protocol that this build knows.
 pub const PROTOCOL: u32 = protocols::FENCED.max as u32;
@@ -148,6 +152,11 @@ pub enum Message {
     Knows {
         /// The highest protocol that the sender knows.
         protocol: u32,
+    },
+    /// All that the sender has yet to switch on. It replaces the sender's earlier list.
+    Owes {
+        /// One for each power method of a node.
+        debts: Vec<Owed>,
     },
     /// An operator says that the storage of a node is switched on again.
     Unfence {
@@ -282,6 +291,7 @@ impl Message {
             | Self::Open { .. }
             | Self::Uses { .. }
             | Self::Knows { .. }
+            | Self::Owes { .. }
             | Self::Unfence { .. }
             | Self::Acknowledge { .. } => None,
         }
@@ -292,8 +302,13 @@ impl Message {
     /// # Errors
     /// None for the messages of this type; the signature is the encoder's.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
+        let is_owes = matches!(self, Self::Owes { .. });
         let envelope = Envelope {
-            version: FIRST_PROTOCOL,
+            version: if is_owes {
+                OWES_PROTOCOL
+            } else {
+                FIRST_PROTOCOL
+            },
             message: self.clone(),
             #[cfg(feature = "next-release")]
             later: true,

@@ -76,6 +76,9 @@ pub struct Proof {
     /// The method that was tried.
     pub method: String,
     calls: Vec<DeviceUse>,
+    /// The actions that the method ran, in order. They also depend on the agents and on fenced.
+    #[serde(default)]
+    pub steps: Vec<String>,
     /// Seconds since the epoch.
     pub time_s: u64,
     /// Whether these calls have reset this node, and no other.
@@ -92,6 +95,7 @@ impl Proof {
         config: &Config,
         node: &Node,
         method: String,
+        steps: Vec<String>,
         time_s: u64,
         has_passed: bool,
     ) -> Self {
@@ -102,6 +106,7 @@ impl Proof {
             address: node.address,
             method,
             calls,
+            steps,
             time_s,
             has_passed,
         }
@@ -116,6 +121,7 @@ impl Proof {
                 config,
                 node,
                 stored.method.clone(),
+                stored.steps.clone(),
                 stored.time_s,
                 stored.has_passed,
             ))

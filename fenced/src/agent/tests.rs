@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster_rt::config::Options;
-use cluster_rt::server::Input;
-use cluster_rt::server::Server;
 use fence_agent::Delay;
+use fence_agent::Metadata;
 use fence_agent::Method;
 
 use super::*;
@@ -61,24 +60,19 @@ fn bare(result: Result<Done, String>) -> Result<Done, String> {
 }
 
 /// A cmand that answers questions whether a node lives, in this order, then always no.
-fn cmand(name: &str, alive: &[bool]) -> PathBuf {
-    let file = format!("fenced-agent-{}-{name}.sock", std::process::id());
-    let path = std::env::temp_dir().join(file);
-    let _ = std::fs::remove_file(&path);
-    let mut server = Server::<cmand_client::Request>::bind(&path).unwrap();
+fn cmand(alive: &[bool]) -> Cmand {
+    let (cmand, mut queries) = Cmand::new();
     let mut answers = VecDeque::from(alive.to_vec());
     tokio::spawn(async move {
-        loop {
-            if let Input::Request { client, id, .. } = server.next().await {
-                let alive = answers.pop_front().unwrap_or(false);
-                server.reply(client, id, Ok(cmand_client::Reply::Alive(alive)));
-            }
+        while let Some((_, answer)) = queries.recv().await {
+            let alive = answers.pop_front().unwrap_or(false);
+            let _ = answer.send(Ok(cmand_client::Reply::Alive(alive)));
         }
     });
-    path
+    cmand
 }
 
-fn probe(cmand: PathBuf) -> Probe {
+fn probe(cmand: Cmand) -> Probe {
     Probe {
         cmand,
         node: NodeId(2),
@@ -89,7 +83,7 @@ fn probe(cmand: PathBuf) -> Probe {
 #[tokio::test]
 async fn an_agent_is_not_believed_while_the_node_lives() {
     let both = [method("first", "true"), method("second", "true")];
-    let one_lie = probe(cmand("one", &[true]));
+    let one_lie = probe(cmand(&[true]));
     let result = run(Purpose::Victim, &both, &one_lie).await;
     let said = &result.as_ref().unwrap().failures;
     assert!(
@@ -97,23 +91,20 @@ async fn an_agent_is_not_believed_while_the_node_lives() {
         "{said:?}"
     );
     assert_eq!(bare(result), Ok(done("second", 1)));
-    let lies = probe(cmand("both", &[true, true]));
+    let lies = probe(cmand(&[true, true]));
     let error = run(Purpose::Victim, &both, &lies).await.unwrap_err();
     assert!(
         error.contains("method second: the agent reported success, but"),
         "{error}"
     );
-    let gone = probe(PathBuf::from("/nonexistent"));
+    let gone = probe(Cmand::new().0);
     let error = run(Purpose::Victim, &both, &gone).await.unwrap_err();
-    assert!(
-        error.contains("the liveness probe through cmand failed"),
-        "{error}"
-    );
+    assert!(error.contains("the liveness probe failed"), "{error}");
 }
 
 #[tokio::test]
 async fn the_next_method_is_tried_and_every_failure_told() {
-    let silent = probe(cmand("next", &[]));
+    let silent = probe(cmand(&[]));
     let (bad, good) = (method("first", "false"), method("second", "true"));
     let both = [bad.clone(), good];
     assert_eq!(
@@ -131,7 +122,7 @@ async fn the_next_method_is_tried_and_every_failure_told() {
 
 #[tokio::test]
 async fn only_power_decides_a_tie() {
-    let silent = probe(cmand("power", &[]));
+    let silent = probe(cmand(&[]));
     let both = [method("san", "echo"), method("power", "true")];
     let result = run(Purpose::Victim, &both, &silent).await;
     assert_eq!(result.map(|done| done.name), Ok("san".to_owned()));
@@ -144,7 +135,7 @@ async fn only_power_decides_a_tie() {
 
 #[tokio::test]
 async fn a_run_for_a_tie_leaves_that_against_a_victim_alone() {
-    let mut agents = Agents::new(&cmand("purposes", &[]));
+    let mut agents = Agents::new(cmand(&[]), Path::new("/s"));
     for (purpose, node, run) in [(Purpose::Victim, 2, 1), (Purpose::Tie, 3, 2)] {
         let methods = vec![method("m", "cat")];
         agents.fence(
@@ -167,7 +158,7 @@ async fn a_run_for_a_tie_leaves_that_against_a_victim_alone() {
 
 #[tokio::test]
 async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
-    let mut agents = Agents::new(&cmand("spared", &[]));
+    let mut agents = Agents::new(cmand(&[]), Path::new("/s"));
     agents.fence(
         Purpose::Victim,
         (NodeId(2), None),
@@ -204,6 +195,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             | Report::Restored { .. }
             | Report::Refuted { .. }
             | Report::Power(_)
+            | Report::Plug(_)
             | Report::Planned { .. }
             | Report::Storage(..)
             | Report::Probed { .. }
@@ -219,7 +211,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
 
 #[tokio::test]
 async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
-    let mut agents = Agents::new(&cmand("permit", &[]));
+    let mut agents = Agents::new(cmand(&[]), Path::new("/s"));
     let methods = vec![method("m", "true")];
     let victim = (NodeId(2), None);
     agents.fence(Purpose::Victim, victim, "n2".into(), 1, at_once(&methods));
@@ -246,34 +238,4 @@ async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
         panic!("it ends")
     };
     assert!(result.unwrap_err().contains("another fence daemon"));
-}
-
-#[tokio::test]
-async fn a_watched_device_is_reported_with_what_it_said() {
-    let mut agents = Agents::new(Path::new("/nonexistent"));
-    let device = Device {
-        uses: Vec::new(),
-        call: method("m", "false").calls.remove(0).0,
-        interval: Some(Duration::from_secs(3600)),
-        line: 0,
-    };
-    let mut plan = Plan::default();
-    plan.devices.push(device);
-    agents.watch(&plan, NodeId(1));
-    let Some(Report::Device {
-        device: name,
-        failures,
-        ..
-    }) = agents.next().await
-    else {
-        panic!("the device's answer")
-    };
-    assert_eq!(name, "test");
-    assert!(failures[&None].contains("exit status: 1"));
-    plan.devices[0].call.agent = "true".into();
-    agents.watch(&plan, NodeId(1));
-    let Some(Report::Device { failures, .. }) = agents.next().await else {
-        panic!("it answers")
-    };
-    assert!(failures.is_empty());
 }

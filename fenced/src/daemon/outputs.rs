@@ -21,12 +21,17 @@ use super::Daemon;
 use super::DaemonError;
 use crate::devices::Devices;
 use crate::events;
+use crate::monitor;
+use crate::monitor::Monitor;
 use crate::replies;
 use crate::report;
 
 pub(super) const REFUTED: &str = "skipped, because the node has kept running after this method \
                                   reported success; correct its plug, or run `fence_tool fence` \
                                   to try it again";
+
+pub(super) const WRONG_PLUG: &str = "skipped, because it has reported off while the node was \
+                                     running; correct its plug or its host";
 
 impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
@@ -43,6 +48,8 @@ impl Daemon {
                     self.cmand.0.send(&request).await?;
                 }
             }
+            self.power_on
+                .forget_paid(|switch| self.node.debts().any(|owed| owed == switch));
             if checks_file {
                 self.reload.look(&self.settings, self.agents.sender());
             }
@@ -113,6 +120,10 @@ impl Daemon {
                 self.power_on
                     .execute(output, &self.settings, self.agents.sender())
             }
+            Output::CheckPlug(check) => {
+                let reports = self.agents.sender().clone();
+                monitor::check_plug(check, plan, &self.agents.cmand, reports);
+            }
             Output::EndWindow => self.agents.end_maintenance(),
             Output::CancelUnfencing => self.unfencing.cancel(),
             Output::Save(state) => self.state_file.keep(state),
@@ -129,7 +140,9 @@ impl Daemon {
         let (version, settings) = self.reload.take().expect("the core has them too");
         tracing::info!(version, "new configuration applied");
         settings.complain();
-        self.agents.watch(&settings.plan, settings.domain.node);
+        self.monitor = Monitor::start(&settings.plan, settings.domain.node, self.agents.sender());
+        self.power_on
+            .retain_supplies(self.node.debts(), &self.settings.plan, &settings.plan);
         self.agents.set_watchdog(settings.watchdog.clone());
         self.devices = Devices::new(&settings.plan, settings.domain.node);
         let previous = std::mem::replace(&mut self.settings, *settings);
@@ -175,13 +188,17 @@ impl Daemon {
         None
     }
 
-    /// A node's methods, without those that its boot has refuted. A watchdog is always used,
-    /// because it cannot reset another machine.
+    /// A node's methods, without those that have said "off" while it ran. A watchdog is always
+    /// used, because it cannot reset another machine.
     pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId) -> Course {
         let mut course = self.settings.plan.course(purpose, node);
         for level in &mut course.levels {
             if level.watchdog.is_none() && self.node.domain().is_refuted(node, level.index) {
                 level.end = Err(REFUTED);
+            }
+            let mut wrong = self.node.wrong_plugs();
+            if wrong.any(|wrong| wrong.node == node && wrong.method == level.name) {
+                level.end = Err(WRONG_PLUG);
             }
         }
         course

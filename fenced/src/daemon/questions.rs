@@ -15,6 +15,7 @@ use fenced_client::SwitchedOff;
 use fenced_client::UNAGREED;
 use fenced_client::Wait;
 use fenced_client::Why;
+use fenced_client::WrongPlug;
 use fenced_core::NodeId;
 use fenced_core::domain::commands::Undelivered;
 use fenced_core::past::Entry;
@@ -22,7 +23,8 @@ use watchdog_core::Terms;
 
 use super::Daemon;
 use super::outputs::REFUTED;
-use crate::liveness::PROBE_LIMIT;
+use super::outputs::WRONG_PLUG;
+use crate::queries::QUERY_LIMIT;
 use crate::report;
 
 impl Daemon {
@@ -37,6 +39,11 @@ impl Daemon {
             .filter(|(node, _)| !self.settings.plan.can_fence(**node));
         status.unfenceable = unfenceable.map(|(_, name)| name.clone()).collect();
         status.switched_off = self.switched_off();
+        let wrong_plugs = self.node.wrong_plugs().map(|switch| WrongPlug {
+            name: self.settings.name_or_id(switch.node),
+            method: switch.method.clone(),
+        });
+        status.wrong_plugs = wrong_plugs.collect();
         status.last_failed = self.journal.last_failed();
         if self.node.awaits_unfencing() && !status.last_failure.is_empty() {
             let text = "this node is not unfenced yet; see `fence_tool ls`";
@@ -106,7 +113,7 @@ impl Daemon {
             name: self.name(node).to_owned(),
             delay_ms: delay_ms.saturating_add(ms(course.delay.least)),
             delay_max_ms: delay_ms.saturating_add(ms(course.delay.most)),
-            limit_ms: delay_ms.saturating_add(ms(course.limit(PROBE_LIMIT))),
+            limit_ms: delay_ms.saturating_add(ms(course.limit(QUERY_LIMIT))),
             methods: course.levels.iter().map(planned).collect(),
         }
     }
@@ -186,7 +193,7 @@ impl Daemon {
     /// Names of the methods that the next run tries.
     fn tried(&self, node: NodeId) -> Vec<String> {
         let levels = self.course(node).levels.into_iter();
-        let levels = levels.filter(|level| matches!(level.end, Ok(_) | Err(REFUTED)));
+        let levels = levels.filter(|level| matches!(level.end, Ok(_) | Err(REFUTED | WRONG_PLUG)));
         levels.map(|level| level.name).collect()
     }
 
@@ -233,7 +240,7 @@ fn planned(level: &Level, is_armed: bool) -> PlannedMethod {
         device: step.call.device.clone(),
         agent: step.call.agent.clone(),
         action: step.action.name().to_owned(),
-        limit_ms: ms(step.own_limit()),
+        limit_ms: ms(step.call.timeout),
         after: step.role.is_after(),
     });
     PlannedMethod {

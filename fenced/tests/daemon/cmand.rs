@@ -24,12 +24,14 @@ use crate::lab::LIMIT;
 use crate::lab::member;
 use crate::lab::view;
 
-/// The daemons' messages about runs, storage and saved state: delivered, and of no interest to
+/// The daemons' messages about runs, debts, storage and saved state: delivered, and of no interest to
 /// tests of other things.
-const HOUSEKEEPING: [&str; 4] = [
+const HOUSEKEEPING: [&str; 6] = [
     r#""message":{"begin""#,
     r#""message":{"end""#,
+    r#""message":{"knows""#,
     r#""message":{"open""#,
+    r#""message":{"owes""#,
     r#""message":{"recall""#,
 ];
 

@@ -34,7 +34,7 @@ const ODD: (&str, &str) = ("/lab/odd", include_str!("agents/odd.sh"));
 const PASSWORD: &str = "hunter2";
 
 /// n3 is fenced by the agent with habits, and if that fails by a good one; n2 by a plug that is
-/// another machine's, then by its two feeds.
+/// another machine's, then by its two feeds. The devices are checked only at the start.
 const CONFIG: &str = r#"
 [cluster]
 name = "lab"
@@ -45,11 +45,13 @@ clean_start = true
 name = "odd"
 agent = "/lab/odd"
 timeout_s = 10
+monitor_s = 86400
 options = { password = "hunter2" }
 [[fence_device]]
 name = "patient"
 agent = "/lab/odd"
 timeout_s = 60
+monitor_s = 86400
 [[fence_device]]
 name = "sure"
 agent = "/lab/sure"

@@ -115,7 +115,6 @@ async fn fence(cluster: &Cluster, stack: &Stack) -> Result<()> {
     cluster.node(VICTIM).wait_until_up().await?;
     let events = cluster.power_log().events();
     let pressed = events[before..].iter();
-    let pressed = pressed.filter(|event| event.request.action != Action::Status);
     let pressed: Vec<_> = pressed
         .map(|event| (event.by.as_str(), event.request.action))
         .collect();

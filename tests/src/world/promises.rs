@@ -151,6 +151,7 @@ impl Trial {
             delay_ms: 0,
             limit_ms: AGENT_MS,
             devices: ["bmc".to_owned()].into(),
+            steps: Vec::new(),
         };
         let methods = vec![
             method(FenceKind::Power, !has_watchdog),

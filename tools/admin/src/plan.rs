@@ -48,6 +48,9 @@ pub struct Progress {
     /// Whether other nodes were down before the command, so that the verification has to fail.
     #[serde(skip)]
     pub lacks_nodes: bool,
+    /// Whether a node was left out, so that the command must be repeated.
+    #[serde(skip)]
+    pub is_partial: bool,
 }
 
 impl Progress {

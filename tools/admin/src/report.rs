@@ -133,6 +133,9 @@ pub struct Method {
     /// The addresses of its devices, or else their names.
     #[serde(rename = "places")]
     pub devices: BTreeSet<String>,
+    /// Its actions, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<String>,
 }
 
 /// How a method fences.

@@ -85,6 +85,9 @@ impl<T: Args> Procedure<T> {
             &self.own,
         )?;
         show(options, &progress, render)?;
+        if progress.is_partial {
+            return Ok(exit::NO);
+        }
         Ok(progress.verdict().map_or(exit::OK, status))
     }
 }

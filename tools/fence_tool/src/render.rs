@@ -156,6 +156,7 @@ pub(crate) mod tests {
             complaints: Vec::new(),
             unfenceable: Vec::new(),
             switched_off: Vec::new(),
+            wrong_plugs: Vec::new(),
             last_failed: None,
         }
     }

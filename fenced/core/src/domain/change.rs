@@ -145,6 +145,7 @@ impl Change {
             | Message::Ask {}
             | Message::Open { .. }
             | Message::Uses { .. }
+            | Message::Owes { .. }
             | Message::Knows { .. } => return None,
         })
     }

@@ -55,6 +55,9 @@ impl Refuted {
     /// The message that tells the other daemons which methods this boot has survived.
     pub(super) fn announcement(&self, node: NodeId, boot: Option<BootId>) -> Option<Effect> {
         let survived = self.of_boot(node, boot)?;
+        if survived.methods.is_empty() {
+            return None;
+        }
         Some(Effect::Send(Message::End {
             node,
             run: 0,
@@ -68,6 +71,12 @@ impl Refuted {
     pub(super) fn note_cleared(&mut self, node: NodeId) {
         if self.of_boot(node, None).is_some() {
             self.forget(node);
+        }
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId, method: u32) {
+        if let Some(survived) = self.0.get_mut(&node) {
+            survived.methods.remove(&method);
         }
     }
 

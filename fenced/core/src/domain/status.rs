@@ -14,6 +14,7 @@ use crate::power::Activity;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
 use crate::victim::CutOff;
+use crate::victim::How;
 use crate::victim::Record;
 use crate::victim::Victim;
 
@@ -221,6 +222,15 @@ impl Domain {
         self.refuted.contains(node, self.boot_of(node), method)
     }
 
+    /// The boot in which a node is a member of the cluster.
+    pub(crate) fn member_boot(&self, node: NodeId) -> Option<BootId> {
+        Some(self.group.member(node)?.boot)
+    }
+
+    pub(crate) fn is_quorate(&self) -> bool {
+        self.group.is_quorate
+    }
+
     pub(crate) fn activity(&self, node: NodeId) -> Activity {
         let replica = self.group.replica();
         // A node that was fenced on request stays in the view until its heartbeats time out.
@@ -229,6 +239,11 @@ impl Domain {
             is_being_fenced: self.is_being_fenced(node),
             is_device_needed: self.operations.needs_device_of(&self.group, node),
             is_running: member.is_some_and(|member| !replica.has_ended(node, member.boot)),
+            is_acknowledged: member.is_none()
+                && self.victim(node).is_none()
+                && self
+                    .record(node)
+                    .is_some_and(|record| record.how == How::Override),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::domain::Effect;
 use crate::domain::State;
 use crate::domain::commands;
 use crate::domain::ensure;
+use crate::plugs;
 use crate::power;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
@@ -122,6 +123,8 @@ pub enum Input {
     Storage(storage_core::Input),
     /// The progress of an agent that switches power.
     Power(power::Input),
+    /// What a power method says about a node.
+    Plug(plugs::Input),
 }
 
 /// A request that changes something.
@@ -253,4 +256,6 @@ pub enum Output {
     Storage(storage_core::Output),
     /// An action that switches a fenced node on again.
     Power(power::Output),
+    /// Start this check: [`plugs::Input::Checked`].
+    CheckPlug(plugs::Check),
 }

@@ -5,6 +5,12 @@ use super::*;
 
 const TIMEOUT_MS: u64 = 20_000;
 
+const CUT: Cut = Cut {
+    limit_ms: TIMEOUT_MS,
+    may_resume: false,
+    is_transferable: true,
+};
+
 #[derive(Default)]
 struct Lab {
     debts: Debts,
@@ -26,7 +32,7 @@ impl Lab {
     fn switching_off() -> Self {
         let mut lab = Self::default();
         lab.activity.is_being_fenced = true;
-        lab.feed(Input::SwitchingOff(switch(), TIMEOUT_MS));
+        lab.feed(Input::SwitchingOff(switch(), CUT));
         lab
     }
 
@@ -107,7 +113,7 @@ fn the_on_is_repeated_if_a_cancelled_off_could_overtake_it() {
 fn the_on_is_repeated_if_the_off_of_an_earlier_attempt_could_overtake_it() {
     let mut lab = Lab::switching_off();
     lab.advance(1000);
-    lab.feed(Input::SwitchingOff(switch(), TIMEOUT_MS));
+    lab.feed(Input::SwitchingOff(switch(), CUT));
     lab.feed(Input::Off(switch()));
     lab.finish(Ok(()));
     assert_eq!(lab.saved.len(), 1);
@@ -161,7 +167,7 @@ fn two_nodes_are_switched_on_one_after_the_other() {
         node: NodeId(3),
         ..switch()
     };
-    lab.feed(Input::SwitchingOff(other.clone(), TIMEOUT_MS));
+    lab.feed(Input::SwitchingOff(other.clone(), CUT));
     lab.feed(Input::Off(switch()));
     lab.feed(Input::Off(other));
     lab.finish(Ok(()));
@@ -173,7 +179,7 @@ fn two_nodes_are_switched_on_one_after_the_other() {
 fn a_new_off_cancels_the_on_and_ignores_its_result() {
     let mut lab = Lab::switching_off();
     lab.feed(Input::Off(switch()));
-    lab.feed(Input::SwitchingOff(switch(), TIMEOUT_MS));
+    lab.feed(Input::SwitchingOff(switch(), CUT));
     assert_eq!(lab.cancelled, [lab.jobs[0].number]);
     lab.finish(Ok(()));
     assert_eq!(lab.saved.len(), 1);
@@ -189,4 +195,109 @@ fn an_on_that_began_before_the_confirmation_is_repeated() {
     lab.finish(Ok(()));
     lab.finish(Ok(()));
     assert!(lab.saved.is_empty() && lab.jobs.is_empty());
+}
+
+#[test]
+fn a_guest_that_may_be_suspended_is_started_only_after_it_was_switched_off() {
+    for (result, only_reads) in [
+        (Input::Off(switch()), false),
+        (Input::FoundOff(switch()), true),
+    ] {
+        let mut lab = Lab::default();
+        lab.activity.is_being_fenced = true;
+        let may_resume = true;
+        lab.feed(Input::SwitchingOff(switch(), Cut { may_resume, ..CUT }));
+        assert_eq!(lab.saved[0].attempts_left, 0);
+        lab.feed(result);
+        assert_eq!(lab.finish(Ok(())), only_reads);
+    }
+    let mut lab = Lab::switching_off();
+    lab.feed(Input::FoundOff(switch()));
+    assert!(!lab.finish(Ok(())));
+}
+
+#[test]
+fn an_acknowledgement_that_the_daemon_has_missed_keeps_the_node_off() {
+    let mut lab = Lab {
+        debts: Debts::new(Lab::switching_off().saved),
+        ..Lab::default()
+    };
+    lab.activity.is_acknowledged = true;
+    lab.advance(0);
+    lab.advance(TIMEOUT_MS);
+    assert!(lab.finish(Err("off")));
+}
+
+/// What the daemon of this node knows after n1 has announced its `off` for n2.
+fn surety(own: u32) -> Sureties {
+    let debts = Lab::switching_off().debts.transferable();
+    let mut sureties = Sureties::new(NodeId(own));
+    sureties.handle_announcement(Instant::default(), NodeId(1), debts);
+    sureties
+}
+
+fn group(members: &[u32]) -> crate::GroupView {
+    crate::GroupView {
+        group: String::new(),
+        number: 2,
+        view: 2,
+        members: members.iter().copied().map(NodeId).collect(),
+        joined: Vec::new(),
+        departed: Vec::new(),
+        lost: Vec::new(),
+    }
+}
+
+#[test]
+fn the_lowest_other_daemon_pays_for_one_that_has_left_after_the_announced_time() {
+    for (own, members, pays) in [
+        (3, &[2, 3, 4][..], true),
+        (4, &[2, 3, 4], false),
+        (2, &[2, 3, 4], false),
+        (3, &[1, 3], false),
+    ] {
+        let mut lab = Lab::default();
+        surety(own).handle_group(lab.now, &group(members), &mut lab.debts);
+        lab.advance(TIMEOUT_MS - 1);
+        assert_eq!(lab.jobs, []);
+        lab.advance(1);
+        assert_eq!(lab.jobs.len(), usize::from(pays), "n{own} of {members:?}");
+    }
+}
+
+#[test]
+fn a_daemon_without_quorum_pays_unless_the_debt_is_paid_acknowledged_or_old() {
+    let pays = |age_ms, change: fn(&mut Sureties)| {
+        let (mut lab, mut sureties) = (Lab::default(), surety(4));
+        change(&mut sureties);
+        lab.advance(age_ms);
+        sureties.handle_lost_quorum(lab.now, &mut lab.debts);
+        lab.advance(TIMEOUT_MS);
+        lab.jobs.iter().any(|job| !job.only_reads)
+    };
+    assert!(pays(3_599_999, |_| {}));
+    assert!(!pays(3_600_000, |_| {}));
+    assert!(!pays(0, |sureties| sureties.note_acknowledged(NodeId(2))));
+    assert!(!pays(0, |sureties| sureties.handle_announcement(
+        Instant::default(),
+        NodeId(1),
+        Vec::new()
+    )));
+}
+
+#[test]
+fn debts_are_announced_for_each_off_for_each_new_daemon_and_when_they_are_paid() {
+    let (mut lab, mut sureties) = (Lab::switching_off(), Sureties::new(NodeId(1)));
+    let first = sureties.poll(&lab.debts);
+    assert!(first.is_some() && sureties.poll(&lab.debts).is_none());
+    sureties.note_switching_off();
+    assert_eq!(sureties.poll(&lab.debts), first);
+    let mut larger = group(&[1, 3]);
+    larger.joined.push(NodeId(3));
+    sureties.handle_group(lab.now, &larger, &mut lab.debts);
+    assert_eq!(sureties.poll(&lab.debts), first);
+    lab.feed(Input::Off(switch()));
+    lab.finish(Ok(()));
+    let paid = crate::wire::Message::Owes { debts: Vec::new() };
+    assert_eq!(sureties.poll(&lab.debts), Some(paid));
 }

@@ -11,8 +11,7 @@ habit=$(cat /lab/habit)
 # All other habits are those of "off".
 case $habit:$action in
 feeds:* | *:off) ;;
-lies:status) exit 2 ;;
-*:status) test -e /lab/$plug/cmand.pid && exit 0 || exit 2 ;;
+*:status) test "$plug" = n9 -o -e /lab/$plug/cmand.pid && exit 0 || exit 2 ;;
 *) exit 0 ;;
 esac
 echo "$habit $action $plug$feed" >>/lab/asked

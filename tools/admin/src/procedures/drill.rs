@@ -47,6 +47,7 @@ pub struct Arguments {
 /// The method that should fence a node.
 struct ExpectedMethod {
     name: String,
+    steps: Vec<String>,
     /// It only cuts the node off from storage, and the node then reboots itself.
     is_fabric: bool,
 }
@@ -119,6 +120,7 @@ fn add_reset<'a>(
             &cluster.config,
             node,
             method.name.clone(),
+            method.steps.clone(),
             now_s,
             has_passed,
         );
@@ -196,6 +198,7 @@ fn expected_method(
     };
     Ok(ExpectedMethod {
         name: method,
+        steps: row.steps.clone(),
         is_fabric,
     })
 }

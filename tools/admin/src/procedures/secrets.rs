@@ -74,7 +74,6 @@ pub fn run(session: Session<'_>, device: Option<&str>, text: &str) -> Result<Pro
     plan.result = Some(format!("The new secrets are on {}.", names(&machines)));
 
     let left_out = cluster.those(|machine| machine.facts().is_err());
-    let runs_with_old_secrets = left_out.iter().any(|machine| cluster.runs_cmand(machine));
     if !left_out.is_empty() {
         plan.next = Some(format!(
             "repeat this command when you can reach {}, where the old secrets remain",
@@ -82,8 +81,7 @@ pub fn run(session: Session<'_>, device: Option<&str>, text: &str) -> Result<Pro
         ));
     }
     let mut progress = plan.apply_and_verify(&cluster)?;
-    // A running node that cannot fence is a failure of this command, whoever else is down.
-    progress.lacks_nodes &= !runs_with_old_secrets;
+    progress.is_partial = !left_out.is_empty();
     Ok(progress)
 }
 

@@ -330,6 +330,7 @@ impl World {
                 delay_ms: 0,
                 limit_ms: 30_000,
                 devices: [node.name.clone()].into(),
+                steps: Vec::new(),
             };
             report.methods.insert(NodeId(node.id), vec![method]);
             if !answers {

@@ -34,6 +34,7 @@ fn outcomes(
         delay_ms: 0,
         limit_ms: 0,
         devices: [place.into()].into(),
+        steps: Vec::new(),
     });
     let reports = &[1, 2, 3]
         .map(|id| {

@@ -42,6 +42,9 @@ pub struct Row {
     pub outcome: Outcome,
     /// The name of the fence method that would succeed.
     pub method: Option<String>,
+    /// The actions of that method.
+    #[serde(skip)]
+    pub steps: Vec<String>,
     /// What is known about that method.
     pub evidence: Option<Evidence>,
     /// When a drill proved it, in seconds since the epoch.
@@ -211,16 +214,17 @@ impl Table<'_> {
             effect: effect.text,
             outcome: effect.outcome,
             method: None,
+            steps: Vec::new(),
             evidence: None,
             proved_at: None,
             fence_kind: None,
         }
     }
 
-    /// The drill that has proved this method.
+    /// The drill that has proved this method, with the steps that it has today.
     fn proof(&self, node: &Node, method: &Method) -> Option<&Proof> {
         let proof = self.proofs.get(&NodeId(node.id));
-        proof.filter(|proof| proof.method == method.name)
+        proof.filter(|proof| proof.method == method.name && proof.steps == method.steps)
     }
 
     /// What is known about the method at this position; `None` if it fails from all other nodes.
@@ -343,6 +347,7 @@ impl Table<'_> {
         if let Some(fencing) = fencing {
             row.after_ms += fencing.after_ms;
             row.method = Some(fencing.method.name.clone());
+            row.steps.clone_from(&fencing.method.steps);
             row.fence_kind = fencing.method.kind;
             row.evidence = Some(fencing.evidence);
             let proof = self.proof(loss.node, fencing.method);

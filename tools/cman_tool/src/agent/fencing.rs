@@ -202,6 +202,7 @@ impl<'a> Fencing<'a> {
             delay_ms: configured.map_or(0, |method| milliseconds(method.delay.most)),
             limit_ms: milliseconds(level.limit()),
             devices: devices.collect(),
+            steps: Vec::from_iter(level.steps.iter().map(|step| step.action.to_string())),
             name: level.name,
         }
     }

@@ -6,6 +6,9 @@
 //! echo, the heartbeat is a *proof* that the sender runs and receives from this node. A peer is
 //! *reachable* for one detection time after each proof.
 //!
+//! A peer that no longer hears this node keeps echoing the same timestamp. Such proofs extend its
+//! time by at most one heartbeat interval, so both ends of a one-way failure notice it together.
+//!
 //! In the last heartbeat interval before its timeout, a peer is *overdue*. It then gets frequent
 //! extra heartbeats, the *reminders*, and answers each one at once. An outage that ends just before
 //! the timeout is therefore survived, and an idle cluster sends nothing extra.
@@ -179,8 +182,16 @@ impl Detector {
         }
     }
 
+    /// When the next peer becomes unreachable, unless a proof arrives first.
+    pub(crate) fn silence_at(&self, config: &Config) -> Option<Instant> {
+        let reported = self.records.values().filter(|record| record.is_reported());
+        reported
+            .filter_map(|record| record.expires_at(config))
+            .min()
+    }
+
     /// The oldest last proof among the peers that are reported as reachable.
-    pub(crate) fn oldest_proof(&self) -> Option<Instant> {
+    fn oldest_proof(&self) -> Option<Instant> {
         let reported = self.records.values().filter(|record| record.is_reported());
         reported.filter_map(Record::proven_at).min()
     }

@@ -4,6 +4,7 @@
 use std::mem::replace;
 use std::mem::take;
 
+use crate::Config;
 use crate::Event;
 use crate::Incarnation;
 use crate::Instant;
@@ -22,6 +23,8 @@ const LOSS_MEMORY: u64 = 8;
 struct Proof {
     /// The time of the last proof, or a later one after a grace.
     at: Option<Instant>,
+    /// When this node sent the latest heartbeat that the peer has echoed, or later after a grace.
+    echoed_at: Instant,
     newest: Option<(Incarnation, Heartbeat)>,
     /// Since when its heartbeats have said that a ballot blocks it.
     blocked_since: Option<Instant>,
@@ -67,6 +70,7 @@ impl Record {
         let had_grace = take(&mut proof.graces) > 0;
         let before = proof.at.replace(now).filter(|_| !had_grace);
         let silent_ms = before.map_or(0, |at| now.since(at));
+        proof.echoed_at = proof.echoed_at.max(Instant(beat.echo.1));
         self.met_at.get_or_insert(now);
         if silent_ms >= config.gap_ms() {
             self.gap_at = Some(now);
@@ -133,6 +137,7 @@ impl Record {
         if is_entitled {
             proof.graces += 1;
             proof.at = proof.at.map(|at| at.max(grace));
+            proof.echoed_at = proof.echoed_at.max(grace);
         }
         is_entitled
     }
@@ -154,8 +159,16 @@ impl Record {
 
     /// The newest proof, if the peer is reachable.
     pub(super) fn reachable(&self, env: Env) -> Option<(Incarnation, &Heartbeat)> {
-        let is_reachable = env.is_recent(self.proof.at?) && !self.has_exited;
+        let is_reachable = env.now < self.expires_at(env.config)? && !self.has_exited;
         self.newest().filter(|_| is_reachable)
+    }
+
+    /// When the peer becomes unreachable, unless another proof arrives.
+    pub(super) fn expires_at(&self, config: &Config) -> Option<Instant> {
+        let silent_at = self.proof.at?.after(config.detection_ms);
+        // The echo of a healthy peer is up to one interval old when it arrives.
+        let unheard_ms = config.detection_ms + config.interval_ms();
+        Some(silent_at.min(self.proof.echoed_at.after(unheard_ms)))
     }
 
     pub(super) fn contact(&self, env: Env) -> Contact {

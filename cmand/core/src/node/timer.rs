@@ -157,7 +157,7 @@ impl Core {
             Timer::Heartbeat => Some(detector.heartbeat_at(&self.config)),
             Timer::Reminder => detector.reminder_at(&self.config),
             Timer::Resend => self.retransmit_at,
-            Timer::Silence => Some(detector.oldest_proof()?.after(self.config.detection_ms)),
+            Timer::Silence => detector.silence_at(&self.config),
         }
     }
 

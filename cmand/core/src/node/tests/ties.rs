@@ -662,3 +662,24 @@ fn two_nodes_that_both_continued_do_not_each_prefer_themselves() {
         [None; 2]
     );
 }
+
+#[test]
+fn both_nodes_notice_a_one_way_failure_within_one_heartbeat_interval() {
+    for (seed, (from, to)) in (0..20).zip([(1, 2), (2, 1)].into_iter().cycle()) {
+        let mut cluster = whole(&[1, 1], Ties::Fencing);
+        cluster.run(seed * 7);
+        cluster.cut = [(NodeId(from), NodeId(to))].into();
+        let ties = |cluster: &Cluster| cluster.nodes.values().flat_map(|node| node.tie).count();
+        let first_ms = cluster
+            .run_until(2000, |cluster| ties(cluster) > 0)
+            .unwrap();
+        assert!(
+            first_ms >= DETECTION_MS * 7 / 8 - 10,
+            "seed {seed}: {first_ms}"
+        );
+        let apart_ms = cluster
+            .run_until(2000, |cluster| ties(cluster) == 2)
+            .unwrap();
+        assert!(apart_ms <= DETECTION_MS / 8, "seed {seed}: {apart_ms}");
+    }
+}

@@ -494,6 +494,7 @@ impl Sink for Outputs {
             | Effect::Tie(_)
             | Effect::Petition(_)
             | Effect::PeerExpelled(..)
+            | Effect::Late(_)
             | Effect::Remember(_) => self.notice(Notice::Effect(effect)),
         }
     }

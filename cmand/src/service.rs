@@ -401,7 +401,9 @@ impl Service<'_> {
             | Request::PillLease { .. } => {
                 ports.forward(caller, request);
             }
-            Request::KeepOut { .. } | Request::Unblock => ports.accept(caller, request),
+            Request::KeepOut { .. } | Request::ReportedOff { .. } | Request::Unblock => {
+                ports.accept(caller, request)
+            }
             Request::Timeline => {
                 let timeline = self.timelines.timeline().map(Box::new);
                 ports.reply(caller, Ok(Reply::Timeline(timeline)));
@@ -454,6 +456,10 @@ impl Service<'_> {
             Request::WatchExpelled => {
                 ports.done(caller);
                 self.fencing.watch_expelled(caller.client);
+            }
+            Request::WatchLate => {
+                ports.done(caller);
+                self.fencing.watch_late(caller.client);
             }
             Request::WatchTies => {
                 ports.done(caller);
@@ -604,6 +610,7 @@ impl Service<'_> {
                 self.setup.memory.keep(state, ports.core.on_stored(write));
             }
             Effect::PeerExpelled(node, boot) => self.fencing.report_expelled(ports, node, boot),
+            Effect::Late(nodes) => self.fencing.report_late(ports, nodes),
             Effect::Probed { token, alive } => self.fencing.handle_probed(ports, token, alive),
             Effect::Tie(tie) => self.fencing.handle_tie(ports, tie, config),
             Effect::Petition(petition) => self.witness.set_petition(petition, config),

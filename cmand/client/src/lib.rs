@@ -197,6 +197,14 @@ pub enum Request {
     WatchRemnant,
     /// Send this connection [`Event::PeerExpelled`] from now on.
     WatchExpelled,
+    /// Send this connection [`Event::Late`] from now on.
+    WatchLate,
+    /// A fence device says "off" for this node. Until its next heartbeat, it times out after two
+    /// heartbeat intervals.
+    ReportedOff {
+        /// Id of the node in the configuration.
+        node: NodeId,
+    },
     /// Open, replace or end the maintenance window. [`Status::uninformed`] shows when the other
     /// members have it.
     Maintenance {
@@ -229,6 +237,8 @@ impl Request {
             | Self::WatchTies
             | Self::WatchRemnant
             | Self::WatchExpelled
+            | Self::WatchLate
+            | Self::ReportedOff { .. }
             | Self::Maintenance { .. }
             | Self::TieBroken { .. }
             | Self::Unblock
@@ -367,6 +377,9 @@ pub enum Event {
     /// Until the next [`Event::Quorum`]: this node is inquorate only because others left cleanly,
     /// and its running lockspaces may grant locks. Sent only after [`Request::WatchRemnant`].
     Remnant,
+    /// The members that have missed a heartbeat, while the others have half of the votes. It
+    /// replaces the last list. Sent only after [`Request::WatchLate`].
+    Late(Vec<NodeId>),
     /// An expelled node asks to be reset, because no node is quorate. It repeats this every
     /// detection time. Sent only after [`Request::WatchExpelled`].
     PeerExpelled {

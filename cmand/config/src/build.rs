@@ -592,6 +592,7 @@ fn fence_devices(root: &mut Section<'_, '_>, mistakes: &mut ErrorCollector<'_>) 
         let limits = MONITOR_S_MIN..=MONITOR_S_MAX;
         let monitor_s =
             monitor_s.and_then(|monitor| within("monitor_s", &monitor, limits, mistakes));
+        let ask_early = section.optional::<bool>("ask_early", mistakes);
         let is_secret = section.optional::<bool>("secret", mistakes);
         let is_secret = is_secret.is_some_and(|secret| secret.value);
         let options_file = absolute("options_file", &mut section, mistakes);
@@ -608,6 +609,7 @@ fn fence_devices(root: &mut Section<'_, '_>, mistakes: &mut ErrorCollector<'_>) 
                 agent: agent.value,
                 timeout_s,
                 monitor_s: monitor_s.unwrap_or(0),
+                ask_early: ask_early.is_some_and(|ask_early| ask_early.value),
                 action,
                 options: options(texts, is_secret),
                 options_file,

@@ -73,6 +73,13 @@ impl Edit {
         }
     }
 
+    /// Sets `tie_delay_ms`.
+    pub fn set_tie_delay(&mut self, delay_ms: u32) {
+        if let Some(fence) = self.section("fence") {
+            set(fence, "tie_delay_ms", i64::from(delay_ms).into());
+        }
+    }
+
     /// Sets `corosync_conf_stamp`; see [`crate::corosync`].
     pub fn set_stamp(&mut self, stamp: &str) {
         if let Some(groupd) = self.section("groupd") {

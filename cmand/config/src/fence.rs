@@ -46,8 +46,10 @@ pub struct FenceDevice {
     pub agent: String,
     /// How long one run of the agent may take.
     pub timeout_s: u32,
-    /// The device is asked so often whether it answers, seconds; 0: never.
+    /// The interval of the device's periodic check, seconds; 0: the default.
     pub monitor_s: u32,
+    /// The device is asked for the status of a member that has missed a heartbeat.
+    pub ask_early: bool,
     /// The default action, for uses of the device that name none.
     pub action: Option<Action>,
     /// Options passed with every use, without the action.

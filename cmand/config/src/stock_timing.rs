@@ -2,6 +2,9 @@
 //! How long corosync and the stock dlm_controld wait before they give up on a node. New
 //! configurations get these times, so that they survive every outage that the stock stack survives.
 
+use cmand_view::heartbeats;
+
+use crate::DELAY_MS_MAX;
 use crate::DETECTION_MS_MAX;
 
 /// The default of `token` since corosync 3.1.
@@ -13,6 +16,18 @@ pub const TOKEN_COEFFICIENT_MS: u32 = 650;
 /// The wait for missing nodes at startup. The stock dlm_controld waits for 30 s, but it begins to
 /// count only at the first mount.
 pub const POST_JOIN_DELAY_MS: u32 = 40_000;
+
+/// The shortest fencing delay that sites commonly give to the preferred node of a pair.
+const HEAD_START_MS: u64 = 5000;
+
+/// The `tie_delay_ms` that leaves the preferred node this head start, but at least the usual one.
+/// That node may notice the tie one heartbeat interval after its peer.
+#[must_use]
+pub fn tie_delay_ms(head_start_ms: u64, detection_ms: u32) -> u32 {
+    let apart_ms = heartbeats::short_interval_ms(detection_ms.into());
+    let delay_ms = head_start_ms.max(HEAD_START_MS).saturating_add(apart_ms);
+    delay_ms.min(DELAY_MS_MAX.into()) as u32
+}
 
 /// corosync's token timeout in a cluster of this size.
 #[must_use]

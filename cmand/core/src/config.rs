@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use cmand_quorum::Breaker;
 use cmand_quorum::Rule;
 use cmand_quorum::Ties;
+use cmand_view::heartbeats;
 use sha2::Digest;
 use sha2::Sha256;
 
@@ -20,24 +21,8 @@ use crate::endpoint::FIRST_LINK;
 use crate::open_vote::OpenVote;
 use crate::wire::FileSummary;
 
-/// Heartbeats per detection time: a node is suspected when this many in a row
-/// are lost or late.
-const BEATS: u64 = 8;
-
-/// The same in a large cluster while none is lost. With fewer, the heartbeat that replaces a lost
-/// one would come when its sender is already late.
-const CALM_BEATS: u64 = 3;
-
-/// The longest intervals, whatever the detection time: a probe of a fenced node takes up to three
-/// long ones, and fenced waits ten seconds for it.
-const SHORT_INTERVAL_MS_MAX: u64 = 1250;
-const LONG_INTERVAL_MS_MAX: u64 = 2500;
-
 /// Heartbeats that an overdue peer gets in its last interval before the timeout.
 const REMINDERS: u64 = 16;
-
-/// A cluster with more nodes sends fewer heartbeats while none is lost: see `detector/schedule.rs`.
-const SMALL_CLUSTER: usize = 8;
 
 /// The initial configuration of a core.
 #[derive(Debug, Clone)]
@@ -145,11 +130,6 @@ impl NodeConfig {
             .values()
             .any(|own| other.addresses.values().any(|it| it == own))
     }
-}
-
-/// See [`Config::short_interval_ms`].
-pub(crate) fn short_interval_ms(detection_ms: u64) -> u64 {
-    (detection_ms / BEATS).clamp(1, SHORT_INTERVAL_MS_MAX)
 }
 
 /// The part of a configuration that can change while a core runs.
@@ -263,24 +243,26 @@ impl Config {
         cmand_quorum::majority(self.expected_votes)
     }
 
-    fn is_large(&self) -> bool {
-        self.nodes.len() > SMALL_CLUSTER
-    }
-
     /// The longest time between two heartbeats.
     #[must_use]
     pub fn interval_ms(&self) -> u64 {
-        if self.is_large() {
-            (self.detection_ms / CALM_BEATS).clamp(1, LONG_INTERVAL_MS_MAX)
-        } else {
-            self.short_interval_ms()
-        }
+        heartbeats::interval_ms(self.detection_ms, self.nodes.len())
     }
 
     /// The time between two heartbeats while one is missing.
     #[must_use]
     pub fn short_interval_ms(&self) -> u64 {
-        short_interval_ms(self.detection_ms)
+        heartbeats::short_interval_ms(self.detection_ms)
+    }
+
+    /// See [`heartbeats::missed_ms`].
+    pub(crate) fn missed_ms(&self) -> u64 {
+        heartbeats::missed_ms(self.detection_ms, self.nodes.len())
+    }
+
+    /// See [`heartbeats::stopped_ms`].
+    pub(crate) fn stopped_ms(&self) -> u64 {
+        heartbeats::stopped_ms(self.detection_ms, self.nodes.len())
     }
 
     /// A peer that has been silent for this long is overdue: the next regular heartbeat could come
@@ -340,7 +322,11 @@ impl Config {
     /// One of so many heartbeats is padded to the size in use, to prove it again; an even
     /// number.
     pub(crate) fn beats_per_proof(&self) -> u64 {
-        if self.is_large() { 8 } else { 2 }
+        if self.interval_ms() > self.short_interval_ms() {
+            8
+        } else {
+            2
+        }
     }
 
     /// Datagrams that came are remembered for one to two of these: it holds two padded heartbeats.

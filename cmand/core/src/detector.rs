@@ -13,6 +13,9 @@
 //! extra heartbeats, the *reminders*, and answers each one at once. An outage that ends just before
 //! the timeout is therefore survived, and an idle cluster sends nothing extra.
 //!
+//! fenced can *report a node as off*. Until its next proof, that node times out after two heartbeat
+//! intervals. To get such evidence early, fenced is told which members have missed a heartbeat.
+//!
 //! After a local pause no peer can have a recent echo, so each gets a *grace* of half a detection
 //! time. It gets only one until its next proof; otherwise a node that pauses repeatedly would never
 //! detect a failure. It gets a few more if the kernel saw its packets arrive at the end of the
@@ -182,12 +185,10 @@ impl Detector {
         }
     }
 
-    /// When the next peer becomes unreachable, unless a proof arrives first.
+    /// When the next peer misses a heartbeat or becomes unreachable, unless a proof arrives first.
     pub(crate) fn silence_at(&self, config: &Config) -> Option<Instant> {
         let reported = self.records.values().filter(|record| record.is_reported());
-        reported
-            .filter_map(|record| record.expires_at(config))
-            .min()
+        reported.filter_map(|record| record.deadline(config)).min()
     }
 
     /// The oldest last proof among the peers that are reported as reachable.
@@ -219,6 +220,11 @@ impl Detector {
         let has_paused = self.has_paused(env);
         let paused_ms = now.since(replace(&mut self.input_at, now));
         self.longest_pause_ms = self.longest_pause_ms.max(now.since(self.schedule.due_at()));
+        if paused_ms >= config.missed_ms() {
+            self.records
+                .values_mut()
+                .for_each(|record| record.discount_pause(paused_ms));
+        }
         if !has_paused {
             return;
         }
@@ -261,6 +267,11 @@ impl Detector {
             self.fenced.note_proof(env.now, from, beat, stale_view, out);
             self.record(from.node).expelled_at = beat.half().is_expelled.then_some(env.now);
         }
+    }
+
+    /// When the next probe has found its node silent, unless a proof arrives first.
+    pub(crate) fn probe_at(&self, config: &Config) -> Option<Instant> {
+        self.probes.deadline(config)
     }
 
     pub(crate) fn expire_probes(&mut self, env: Env, out: &mut Output) {

@@ -162,6 +162,9 @@ pub enum Effect {
     /// The other of two voting nodes is silent, and this node may go on alone once the other is
     /// fenced: [`crate::Core::confirm_fenced`]. None: the tie is over.
     Tie(Option<Tie>),
+    /// The members whose fence devices are worth asking, because they have missed a heartbeat:
+    /// [`crate::Core::report_off`]. It replaces the last list.
+    Late(Vec<NodeId>),
     /// Send this to the witness until it grants or refuses: [`crate::Core::witness_answered`].
     /// `None` withdraws an unanswered petition, and so does the end of the core.
     Petition(Option<Petition>),

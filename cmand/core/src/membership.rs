@@ -417,7 +417,10 @@ impl Membership {
     /// Starts a ballot if a new view is due and this node should propose it.
     pub(crate) fn consider(&mut self, cx: &mut Context) {
         let (peers, state) = (cx.peers, &mut self.state);
-        let is_late = |it: Member| peers.silent_ms(it.node) >= Some(peers.config.late_ms());
+        let is_late = |member: Member| {
+            peers.silent_ms(member.node) >= Some(peers.config.late_ms())
+                || peers.is_off(member.node)
+        };
         let may_petition =
             matches!(peers.config.ties, Ties::Witness(_)) && state.members().any(is_late);
         state.storage.test(peers.now, may_petition, cx.out);
@@ -525,11 +528,15 @@ impl Membership {
         out.push(Effect::Expelled { reason });
     }
 
-    /// Reports the changes of reachable members, of quorum and of a tie.
+    /// Reports the changes of reachable and of late members, of quorum and of a tie.
     pub(crate) fn announce(&mut self, cx: &mut Context) {
         self.announce_peers(cx);
         self.announce_quorum(cx);
         self.announce_tie(cx);
+        if !self.state.standing.is_end() {
+            let late = self.state.late_members(cx.peers);
+            self.state.announced.set_late(late, cx.out);
+        }
     }
 
     fn announce_peers(&mut self, cx: &mut Context) {
@@ -576,6 +583,8 @@ impl Membership {
             .note_tie(cx.peers.now, overdue_ms, is_postponed);
         let mut tie = tie.filter(|_| !is_postponed).map(|tie| Tie {
             postponed_ms,
+            early_ms: tie::early_ms(cx.peers, tie.node),
+            has_exited: cx.peers.has_exited(tie.node),
             ..tie
         });
         if let Some((view, other)) = state.view.as_ref().zip(tie::opponent(cx.peers.config)) {

@@ -124,6 +124,7 @@ impl Cmand {
             | Event::Returned { .. }
             | Event::Tie(_)
             | Event::Remnant
+            | Event::Late(_)
             | Event::PeerExpelled { .. } => {}
         }
     }

@@ -293,6 +293,7 @@ impl Server {
             | Event::Tie(_)
             | Event::Group(_)
             | Event::Remnant
+            | Event::Late(_)
             | Event::PeerExpelled { .. } => {}
         }
         Ok(())

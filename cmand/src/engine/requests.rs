@@ -66,6 +66,7 @@ pub(super) fn execute(
             let nodes: Vec<_> = nodes.iter().map(|it| (it.node, it.boot_id)).collect();
             core.keep_out(now, &nodes, fx);
         }
+        Request::ReportedOff { node } => core.report_off(now, node, fx),
         Request::KeepListed { view, nodes } => core.keep_listed(view, &nodes),
         Request::TieBroken { tie, fencing } => core.confirm_fenced(now, &tie, fencing, fx),
         Request::Maintenance { nodes, seconds } => {
@@ -81,6 +82,7 @@ pub(super) fn execute(
         | Request::WatchTies
         | Request::WatchRemnant
         | Request::WatchExpelled
+        | Request::WatchLate
         | Request::Config
         | Request::PushConfig { .. }
         | Request::ImposeConfig { .. }

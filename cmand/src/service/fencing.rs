@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What cmand does for fenced: liveness probes, reports of fenced boots, and two-node ties.
+//! What cmand does for fenced: liveness probes, reports of fenced boots and late members, and
+//! two-node ties.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,8 @@ pub(super) struct Fencing {
     tie: Option<Tie>,
     /// The client that resets expelled peers.
     resetter: Option<ClientId>,
+    /// The client that asks the devices of late members.
+    late_watcher: Option<ClientId>,
 }
 
 impl Fencing {
@@ -84,6 +87,16 @@ impl Fencing {
         }
     }
 
+    pub(super) fn watch_late(&mut self, client: ClientId) {
+        self.late_watcher = Some(client);
+    }
+
+    pub(super) fn report_late(&self, ports: &Ports, nodes: Vec<NodeId>) {
+        if let Some(client) = self.late_watcher {
+            ports.server.event(client, Event::Late(nodes));
+        }
+    }
+
     pub(super) fn watch_ties(&mut self, ports: &Ports, client: ClientId) {
         self.tie_watcher = Some(client);
         ports.server.event(client, Event::Tie(self.tie));
@@ -117,6 +130,7 @@ impl Fencing {
     pub(super) fn handle_gone(&mut self, ports: &Ports, client: ClientId) {
         self.probes.retain(|_, caller| caller.client != client);
         self.resetter.take_if(|it| *it == client);
+        self.late_watcher.take_if(|watcher| *watcher == client);
         self.tie_watcher.take_if(|it| *it == client);
         if self.boot_watcher.take_if(|it| *it == client).is_some() {
             let request = Request::WatchEnded { ended: Vec::new() };

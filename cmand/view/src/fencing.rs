@@ -43,6 +43,16 @@ pub struct Tie {
     /// fence race count from the loss of contact. It does not identify the tie either.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "is_zero"))]
     pub postponed_ms: u64,
+    /// By how much a report that the node is off has shortened its timeout, in milliseconds. The
+    /// turns count from the regular timeout, which the other node has.
+    #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "is_zero"))]
+    pub early_ms: u64,
+    /// The death notice of the node's cmand has arrived, so it takes no part in a fence race.
+    #[cfg_attr(
+        feature = "serde",
+        serde(default, skip_serializing_if = "core::ops::Not::not")
+    )]
+    pub has_exited: bool,
 }
 
 #[cfg(feature = "serde")]
@@ -51,13 +61,15 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Tie {
-    /// The tie without its preference and delay, for comparisons.
+    /// The tie without its preference and timing, for comparisons.
     #[must_use]
     pub fn identity(self) -> Self {
         Self {
             preferred: None,
             is_agreed: None,
             postponed_ms: 0,
+            early_ms: 0,
+            has_exited: false,
             ..self
         }
     }

@@ -10,6 +10,7 @@ mod fencing;
 mod fingerprint;
 mod group_view;
 pub mod groups;
+pub mod heartbeats;
 mod instant;
 mod member;
 pub mod protocols;

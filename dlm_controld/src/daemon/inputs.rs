@@ -169,7 +169,10 @@ impl Daemon {
             },
             Event::Ping => return Ok(()),
             // fenced handles these events and reports any victim.
-            Event::Returned { .. } | Event::PeerExpelled { .. } | Event::Tie(_) => return Ok(()),
+            Event::Returned { .. }
+            | Event::PeerExpelled { .. }
+            | Event::Late(_)
+            | Event::Tie(_) => return Ok(()),
             Event::Config { .. } => {
                 self.reload().await?;
                 // A member may have moved while this node was away.

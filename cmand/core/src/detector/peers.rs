@@ -123,6 +123,17 @@ impl<'a> Peers<'a> {
         self.record(node).is_some_and(Record::has_exited)
     }
 
+    /// Whether fenced has reported the node as off, and it has then been silent for long enough.
+    pub(crate) fn is_off(self, node: NodeId) -> bool {
+        self.record(node)
+            .is_some_and(|record| record.is_off(self.env()))
+    }
+
+    /// Whether the peer's last heartbeat is missing.
+    pub(crate) fn has_missed(self, node: NodeId) -> bool {
+        self.record(node).is_some_and(Record::has_missed)
+    }
+
     /// Whether a local pause ended within the detection time.
     pub(crate) fn has_just_resumed(self) -> bool {
         self.resumed_at.is_some_and(|at| self.env().is_recent(at))

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Liveness probes, which verify that a node has stopped after a fence agent reported success.
 //!
-//! A node is alive if it echoes a heartbeat sent after the probe began. It has stopped if it was
-//! already silent, or stays silent for two heartbeat intervals.
+//! A node is alive if it echoes a heartbeat sent after the probe began. It has stopped if two
+//! heartbeat intervals have passed since its last proof.
 
 use std::collections::BTreeMap;
 
 use crate::BootId;
+use crate::Config;
 use crate::Effect;
 use crate::Event;
 use crate::Instant;
@@ -36,21 +37,19 @@ impl Probe {
         self.node == node && self.boot.is_none_or(|it| it == boot)
     }
 
-    fn is_silent(&self, env: Env, proofs: &Proofs) -> bool {
-        let mut own = proofs
+    /// When the node counts as stopped, unless another proof arrives.
+    fn silent_at(&self, config: &Config, proofs: &Proofs) -> Instant {
+        let own = proofs
             .iter()
             .filter(|((node, boot), _)| self.matches(*node, *boot));
-        own.all(|(_, at)| has_timed_out(env, *at))
+        let last = own.map(|(_, at)| at.after(config.stopped_ms())).max();
+        last.unwrap_or(self.since)
     }
 
     fn answer(&self, alive: bool, out: &mut Output) {
         let token = self.token;
         out.push(Effect::Probed { token, alive });
     }
-}
-
-fn has_timed_out(env: Env, since: Instant) -> bool {
-    env.now.since(since) >= env.config.interval_ms() * 2
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +76,7 @@ impl Probes {
             boot,
             since: env.now,
         };
-        if probe.is_silent(env, &self.proofs) {
+        if probe.silent_at(env.config, &self.proofs) <= env.now {
             probe.answer(false, out);
         } else {
             self.open.push(probe);
@@ -101,10 +100,18 @@ impl Probes {
         }
     }
 
+    pub(super) fn deadline(&self, config: &Config) -> Option<Instant> {
+        let deadlines = self
+            .open
+            .iter()
+            .map(|probe| probe.silent_at(config, &self.proofs));
+        deadlines.min()
+    }
+
     pub(super) fn expire(&mut self, env: Env, out: &mut Output) {
-        self.proofs.retain(|_, at| !has_timed_out(env, *at));
-        let is_over =
-            |it: &mut Probe| has_timed_out(env, it.since) && it.is_silent(env, &self.proofs);
+        self.proofs
+            .retain(|_, at| env.now.since(*at) < env.config.stopped_ms());
+        let is_over = |probe: &mut Probe| probe.silent_at(env.config, &self.proofs) <= env.now;
         for probe in self.open.extract_if(.., is_over) {
             probe.answer(false, out);
         }

@@ -23,7 +23,8 @@ const LOSS_MEMORY: u64 = 8;
 struct Proof {
     /// The time of the last proof, or a later one after a grace.
     at: Option<Instant>,
-    /// When this node sent the latest heartbeat that the peer has echoed, or later after a grace.
+    /// When this node sent the latest heartbeat that the peer has echoed, plus any local pause
+    /// since then.
     echoed_at: Instant,
     newest: Option<(Incarnation, Heartbeat)>,
     /// Since when its heartbeats have said that a ballot blocks it.
@@ -48,6 +49,10 @@ pub(crate) struct Record {
     pub(super) outdated_at: Option<Instant>,
     /// Its death notice has arrived.
     has_exited: bool,
+    /// fenced has reported the node as off since its last proof, in whichever incarnation.
+    is_reported_off: bool,
+    /// Its heartbeat was missing at the last review.
+    has_missed: bool,
     /// It uses a different configuration, so its proofs do not count.
     is_mismatched: bool,
     /// The peer was last reported as reachable.
@@ -89,7 +94,8 @@ impl Record {
                 });
             }
         }
-        let mut has_news = is_late || !self.is_reported;
+        self.is_reported_off = false;
+        let mut has_news = take(&mut self.has_missed) || is_late || !self.is_reported;
         if is_newest {
             proof.blocked_since = beat.blocked.then(|| proof.blocked_since.unwrap_or(now));
             let before = proof.newest.replace((from.incarnation, beat.clone()));
@@ -102,12 +108,17 @@ impl Record {
     pub(crate) fn note_restart(&mut self) {
         *self = Self {
             is_reported: self.is_reported,
+            is_reported_off: self.is_reported_off,
             ..Self::default()
         };
     }
 
     pub(super) fn note_exit(&mut self) {
         self.has_exited = true;
+    }
+
+    pub(crate) fn note_reported_off(&mut self) {
+        self.is_reported_off = true;
     }
 
     pub(crate) fn note_outdated(&mut self, now: Instant) {
@@ -126,18 +137,24 @@ impl Record {
         self.proof.newest.take_if(|(it, _)| is_selected(*it));
     }
 
+    /// This node has sent nothing for this long, so the peer had nothing new to echo.
+    pub(super) fn discount_pause(&mut self, paused_ms: u64) {
+        self.proof.echoed_at = self.proof.echoed_at.after(paused_ms);
+    }
+
     /// Moves the last proof forward to `grace`, and returns whether the peer was entitled to that.
     pub(super) fn give_grace(&mut self, now: Instant, grace: Instant, graces_max: u8) -> bool {
         if !self.is_reported {
             return false;
         }
+        // The proof that would have cancelled the report may have been lost in the pause.
+        self.is_reported_off = false;
         let proof = &mut self.proof;
         proof.blocked_since = proof.blocked_since.map(|_| now);
         let is_entitled = proof.graces < graces_max;
         if is_entitled {
             proof.graces += 1;
             proof.at = proof.at.map(|at| at.max(grace));
-            proof.echoed_at = proof.echoed_at.max(grace);
         }
         is_entitled
     }
@@ -145,6 +162,7 @@ impl Record {
     pub(super) fn report_change(&mut self, env: Env, node: NodeId, out: &mut Output) {
         let is_reachable = self.reachable(env).is_some();
         let silent_ms = self.silent_ms(env.now).unwrap_or(0);
+        self.has_missed = silent_ms >= env.config.missed_ms();
         match (replace(&mut self.is_reported, is_reachable), is_reachable) {
             (false, true) => out.report(Event::NodeReachable { node }),
             (true, false) => out.report(Event::NodeUnreachable { node, silent_ms }),
@@ -164,11 +182,34 @@ impl Record {
     }
 
     /// When the peer becomes unreachable, unless another proof arrives.
-    pub(super) fn expires_at(&self, config: &Config) -> Option<Instant> {
-        let silent_at = self.proof.at?.after(config.detection_ms);
+    fn expires_at(&self, config: &Config) -> Option<Instant> {
+        let timeout_ms = if self.is_reported_off {
+            config.stopped_ms()
+        } else {
+            config.detection_ms
+        };
+        let silent_at = self.proof.at?.after(timeout_ms);
         // The echo of a healthy peer is up to one interval old when it arrives.
         let unheard_ms = config.detection_ms + config.interval_ms();
         Some(silent_at.min(self.proof.echoed_at.after(unheard_ms)))
+    }
+
+    /// When the peer's silence next needs a review.
+    pub(super) fn deadline(&self, config: &Config) -> Option<Instant> {
+        let expires_at = self.expires_at(config)?;
+        if self.has_missed {
+            return Some(expires_at);
+        }
+        Some(expires_at.min(self.proof.at?.after(config.missed_ms())))
+    }
+
+    /// Whether the peer has timed out after fenced's report.
+    pub(super) fn is_off(&self, env: Env) -> bool {
+        self.is_reported_off && self.reachable(env).is_none()
+    }
+
+    pub(super) fn has_missed(&self) -> bool {
+        self.has_missed
     }
 
     pub(super) fn contact(&self, env: Env) -> Contact {

@@ -20,6 +20,8 @@ pub(super) struct Announced {
     /// Whether this node is quorate in the current view, and since when.
     quorum: Option<(bool, Instant)>,
     may_lock: bool,
+    /// The last [`Effect::Late`].
+    late: Vec<NodeId>,
     blocker: Option<BootstrapBlocker>,
 }
 
@@ -27,6 +29,7 @@ impl Announced {
     pub(super) fn successor(&mut self) -> Self {
         Self {
             blocker: self.blocker.take(),
+            late: std::mem::take(&mut self.late),
             ..Self::default()
         }
     }
@@ -47,6 +50,13 @@ impl Announced {
             }
         }
         self.peers = new;
+    }
+
+    pub(super) fn set_late(&mut self, late: Vec<NodeId>, out: &mut Output) {
+        if late != self.late {
+            self.late.clone_from(&late);
+            out.push(Effect::Late(late));
+        }
     }
 
     /// Returns whether the quorum state has to be reported.

@@ -289,6 +289,7 @@ impl<'a> Graph<'a> {
         node != peers.config.node
             && !peers.is_reachable(node)
             && !state.is_gone(*peers, member)
+            && !peers.is_off(node)
             && reports.any(|beat| beat.heard.contains(&node) && !is_late(beat))
     }
 

@@ -58,7 +58,7 @@ impl Preference {
                 rank = compare(groups, pair);
                 is_stable &= self.0 == Some(rank);
             });
-            tie.is_agreed = Some(is_stable || peers.has_exited(tie.node));
+            tie.is_agreed = Some(is_stable);
         } else {
             return;
         }

@@ -36,6 +36,8 @@ pub(super) struct Proposer {
     /// can learn its ballot's result, so that ballot decided nothing. To adopt the value would
     /// admit a node that has stopped during its join, and get it fenced.
     uncommitted: Option<(Ballot, ViewId)>,
+    /// A ballot has lost a joining node. The members are blocked until they repeat their view.
+    has_lost_joiner: bool,
     /// The highest round seen.
     round: u64,
     /// The nodes that did not answer a proposal, and until when they are left out.
@@ -122,7 +124,10 @@ impl Proposer {
         if let Some(rest) = state.without_joiners(cx, &plan.members) {
             plan.members = rest;
         }
-        let is_due = is_recount || state.is_vouched_for || state.petitioner.is_view_spent();
+        let is_due = is_recount
+            || self.has_lost_joiner
+            || state.is_vouched_for
+            || state.petitioner.is_view_spent();
         let (staying, dropped): (Vec<_>, Vec<_>) =
             current.iter().partition(|old| plan.members.contains(old));
         if plan.members == current && !is_due && !is_stuck(state, acceptor, cx.peers)
@@ -168,8 +173,15 @@ impl Proposer {
         if awaited.iter().any(is_writing) {
             attempt.progress_at = now;
         }
-        let mut others = attempt.targets.iter().filter(|it| config.is_peer(it.node));
-        if others.all(|it| peers.beat_of(it.node, it.incarnation).is_some()) {
+        let is_lost = |target: &&Member| {
+            config.is_peer(target.node) && peers.beat_of(target.node, target.incarnation).is_none()
+        };
+        let lost = Vec::from_iter(attempt.targets.iter().filter(is_lost));
+        self.has_lost_joiner |= state.view.is_some()
+            && lost
+                .iter()
+                .any(|target| !state.is_member(target.node, target.incarnation));
+        if lost.is_empty() {
             if now.since(attempt.progress_at) < config.round_ms() {
                 attempt.ask(cx);
                 return self.advance(state, cx);
@@ -280,7 +292,9 @@ fn settle_ms(state: &State, peers: Peers, next: &[Member]) -> u64 {
     // A node that runs in a new incarnation never returns in its old one.
     let has_ended = |old: Member| {
         let reachable = peers.get(old.node);
-        state.is_gone(peers, &old) || reachable.is_some_and(|(new, _)| new != old.incarnation)
+        state.is_gone(peers, &old)
+            || peers.is_off(old.node)
+            || reachable.is_some_and(|(new, _)| new != old.incarnation)
     };
     // Nodes that fail together time out one by one, so a late member may be the next.
     let is_late = |member: &Member| {

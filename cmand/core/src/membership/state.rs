@@ -313,6 +313,28 @@ impl State {
             && dropped.iter().all(may_return)
     }
 
+    /// The members that have missed a heartbeat, if evidence of their death would let the others
+    /// continue sooner. So a switch reboot causes no calls to the devices of three or more nodes.
+    pub(super) fn late_members(&self, peers: Peers) -> Vec<NodeId> {
+        let mut late = Vec::from_iter(
+            self.members()
+                .filter(|member| peers.has_missed(member.node)),
+        );
+        let others = self.members().filter(|member| !late.contains(member));
+        if late.is_empty()
+            || !peers
+                .config
+                .rule()
+                .has_half(others.map(|member| member.node))
+        {
+            return Vec::new();
+        }
+        late.retain(|member| {
+            !self.is_gone(peers, member) && !self.window.covers(peers.now, 0, member.node)
+        });
+        late.iter().map(|member| member.node).collect()
+    }
+
     /// The reachable peers that are not barred.
     pub(super) fn eligible<'a>(
         &self,
@@ -431,6 +453,8 @@ impl State {
             preferred: None,
             is_agreed: None,
             postponed_ms: 0,
+            early_ms: 0,
+            has_exited: false,
         })
     }
 

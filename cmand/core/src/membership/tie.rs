@@ -24,6 +24,7 @@ use crate::NodeId;
 use crate::Tie;
 use crate::Ties;
 use crate::View;
+use crate::detector::Peers;
 use crate::env::ActiveConfig;
 use crate::env::Env;
 use crate::env::Output;
@@ -44,6 +45,16 @@ pub(super) fn opponent(config: &ActiveConfig) -> Option<NodeId> {
     rule.voters()
         .find(|node| *node != me)
         .filter(|_| takes_part)
+}
+
+/// See [`Tie::early_ms`].
+pub(super) fn early_ms(peers: Peers, node: NodeId) -> u64 {
+    match peers.silent_ms(node) {
+        Some(silent_ms) if peers.is_off(node) => {
+            peers.config.detection_ms.saturating_sub(silent_ms)
+        }
+        Some(_) | None => 0,
+    }
 }
 
 #[derive(Debug, Default)]

@@ -314,6 +314,17 @@ impl Core {
         self.detector.probe(env, token, (node, boot), out)
     }
 
+    /// Reports that a fence device says "off" for a node. Until its next proof, the node times out
+    /// after two heartbeat intervals. It must be fenced all the same.
+    pub fn report_off(&mut self, now: Instant, node: NodeId, fx: &mut dyn Sink) {
+        if !self.has_stopped() && self.config.is_peer(node) {
+            self.update(now, fx, |core, out| {
+                core.note_input(now, out);
+                core.detector.record(node).note_reported_off();
+            });
+        }
+    }
+
     /// Replaces the list of fenced boots; [`Effect::Returned`] reports any that is still running.
     /// Listing a boot again changes nothing, and unconfigured nodes are ignored.
     pub fn watch_ended(&mut self, now: Instant, ended: &[(NodeId, BootId)]) {

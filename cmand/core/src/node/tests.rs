@@ -33,6 +33,7 @@ mod permissive_seeds;
 mod protocols;
 mod recount;
 mod recount_seeds;
+mod reported_off;
 mod rounds;
 mod scenarios;
 mod seeds;

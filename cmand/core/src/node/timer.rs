@@ -2,7 +2,7 @@
 //! The timers of a core.
 //!
 //! No timer is armed or cancelled: each deadline follows from the state, so none can fire late.
-//! Longer waits (ballots, probes, evidence, ties, keys) are compared with the clock whenever one of
+//! Longer waits (ballots, evidence, ties, keys) are compared with the clock whenever one of
 //! these timers fires, which is at least once for each heartbeat.
 
 use super::Core;
@@ -26,18 +26,21 @@ enum Timer {
     Reminder,
     /// Unanswered messages and ballots are retransmitted.
     Resend,
-    /// A reachable node has given no proof for the detection time.
+    /// A reachable node has missed a heartbeat, or has timed out.
     Silence,
+    /// A node has not answered a liveness probe.
+    Probe,
 }
 
 impl Timer {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Outbox,
         Self::Stable,
         Self::Heartbeat,
         Self::Reminder,
         Self::Resend,
         Self::Silence,
+        Self::Probe,
     ];
 }
 
@@ -158,6 +161,7 @@ impl Core {
             Timer::Reminder => detector.reminder_at(&self.config),
             Timer::Resend => self.retransmit_at,
             Timer::Silence => detector.silence_at(&self.config),
+            Timer::Probe => detector.probe_at(&self.config),
         }
     }
 

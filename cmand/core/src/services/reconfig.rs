@@ -13,6 +13,7 @@
 use std::mem::replace;
 
 use cmand_quorum::Rule;
+use cmand_view::heartbeats::short_interval_ms;
 
 use super::victims::Victims;
 use crate::Config;
@@ -20,7 +21,6 @@ use crate::Event;
 use crate::Instant;
 use crate::NodeId;
 use crate::ViewId;
-use crate::config::short_interval_ms;
 use crate::detector::Peers;
 use crate::endpoint::Origin;
 use crate::env::ActiveConfig;

@@ -87,6 +87,8 @@ pub(super) struct History {
     pub(super) told: BTreeMap<NodeId, Vec<Vec<u8>>>,
     /// Answers to questions whether a node lives.
     pub(super) probed: Vec<(u64, bool)>,
+    /// The last list of late members that each node has given to its fenced.
+    pub(super) late: BTreeMap<NodeId, Vec<NodeId>>,
     /// Pairs of a reporting node and the node that it reported as returned.
     pub(super) returned: Vec<(NodeId, NodeId)>,
     /// Nodes that were heard with an earlier view, and its number.
@@ -121,6 +123,7 @@ impl History {
             log: BTreeMap::new(),
             told: BTreeMap::new(),
             probed: Vec::new(),
+            late: BTreeMap::new(),
             returned: Vec::new(),
             stale: Vec::new(),
             quorum: count as usize / 2 + 1,
@@ -221,6 +224,7 @@ impl History {
             Effect::BestLink { node: other, link } => {
                 self.best_links.entry((node, other)).or_default().push(link);
             }
+            Effect::Late(nodes) => drop(self.late.insert(node, nodes)),
             Effect::Probed { token, alive } => self.probed.push((token, alive)),
             Effect::Returned {
                 node: other,

@@ -107,3 +107,23 @@ fn random_failed_links_leave_a_largest_connected_majority() {
         assert_eq!(kept, expected, "seed {seed}: {links:?}");
     }
 }
+
+#[test]
+fn a_deaf_node_is_evicted_as_soon_as_a_dead_one() {
+    for deaf in 1..=3 {
+        let mut cluster = super::scenarios::whole(3);
+        cluster.run(DETECTION_MS);
+        let others = Vec::from_iter((1..=3).filter(|node| *node != deaf));
+        cluster.cut = others
+            .iter()
+            .map(|node| (NodeId(*node), NodeId(deaf)))
+            .collect();
+        let is_evicted = |it: &Cluster| super::ties::members(it, others[0]) == others;
+        assert!(
+            cluster
+                .run_until(DETECTION_MS * 5 / 4, is_evicted)
+                .is_some(),
+            "n{deaf}"
+        );
+    }
+}

@@ -35,8 +35,8 @@ fn a_node_lives_if_it_answers_what_was_sent_after_the_question() {
     cluster.run(500);
     cluster.crash(NodeId(3));
     let (alive, took) = probed(&mut cluster, boot, 1000).unwrap();
-    assert!(!alive && took >= DETECTION_MS / 4, "{took}");
-    assert!(took <= DETECTION_MS / 2, "{took}");
+    assert!(!alive && took >= DETECTION_MS / 16, "{took}");
+    assert!(took <= DETECTION_MS / 4 + 80, "{took}");
     let (alive, took) = probed(&mut cluster, boot, 1000).unwrap();
     assert!(!alive && took == 0, "it was silent already: {took}");
     cluster.start(NodeId(3));

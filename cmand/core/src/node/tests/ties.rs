@@ -683,3 +683,17 @@ fn both_nodes_notice_a_one_way_failure_within_one_heartbeat_interval() {
         assert!(apart_ms <= DETECTION_MS / 8, "seed {seed}: {apart_ms}");
     }
 }
+
+#[test]
+fn a_short_local_pause_does_not_shorten_the_peers_timeout() {
+    let mut cluster = whole(&[1, 1], Ties::Fencing);
+    for (node, pause_ms, next_ms) in [(1, 450, 400), (2, 750, 0)] {
+        cluster.nodes.get_mut(&NodeId(node)).unwrap().paused_until =
+            Some(cluster.now.after(pause_ms));
+        cluster.run(next_ms);
+    }
+    assert_eq!(
+        cluster.run_until(3000, |cluster| tie(cluster, 1).is_some()),
+        None
+    );
+}

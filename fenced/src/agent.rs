@@ -3,6 +3,7 @@
 //! dropping a run ends its agent.
 
 mod candidate;
+mod operation;
 pub(crate) mod runner;
 
 use std::collections::BTreeMap;
@@ -15,9 +16,7 @@ use std::time::Instant;
 use cluster_rt::config::Action;
 use cluster_rt::server::ClientId;
 use fence_agent::AgentCall;
-use fence_agent::Course;
-use fence_agent::End;
-use fence_agent::Fenced;
+use fence_agent::Level;
 use fence_agent::Outcome;
 use fence_agent::Progress;
 use fence_agent::Purpose;
@@ -27,11 +26,8 @@ use fenced_client::Finding;
 use fenced_client::Tested;
 use fenced_core::BootId;
 use fenced_core::NodeId;
-use fenced_core::Success;
-use fenced_core::plugs;
-use fenced_core::power;
-use fenced_core::power::Switch;
-use fenced_core::victim::CutOff;
+use fenced_core::node::Input;
+use fenced_core::sequence::Done;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
 use watchdog_core::Terms;
@@ -44,13 +40,11 @@ use crate::queries::Probe;
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
 use crate::watchdog::armed_terms;
+use operation::Operation;
 use runner::Runner;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
-
-const REFUTED: &str = "the agent reported success, but the node still answers heartbeats; check \
-                       that the plug belongs to the node";
 
 /// A report from the agents to the daemon's loop.
 #[derive(Debug)]
@@ -68,12 +62,15 @@ pub(crate) enum Report {
         run: u64,
         result: Result<Done, String>,
     },
-    /// A node still runs after its power method with this index has reported success.
-    Refuted(NodeId, u32),
-    /// An agent switches power.
-    Power(power::Input),
-    /// A power method has said something about a node.
-    Plug(plugs::Input),
+    /// An input for the core.
+    Input(Input),
+    /// A device has answered the periodic question for a node's status.
+    Status {
+        node: NodeId,
+        device: String,
+        outcome: Outcome,
+        took_ms: u64,
+    },
     /// A task needs the reservations of a node.
     Storage(NodeId, runner::Request),
     /// A device was asked whether it answers.
@@ -83,8 +80,6 @@ pub(crate) enum Report {
         at: u64,
         /// The error of each address that failed, by its node if each has its own.
         failures: BTreeMap<Option<NodeId>, String>,
-        /// The nodes for which it says "off".
-        off: Vec<NodeId>,
     },
     /// The result of an attempt to unfence this node.
     Unfenced(u64, Result<(), String>),
@@ -122,18 +117,6 @@ pub(crate) enum Report {
         version: u32,
         settings: Box<Settings>,
     },
-}
-
-/// The method that fenced a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Done {
-    /// Name of the method in the configuration.
-    pub(crate) name: String,
-    /// The result for the domain.
-    pub(crate) success: Success,
-    /// The errors of the methods tried before, which are worth a look before those are needed
-    /// again.
-    pub(crate) failures: Vec<String>,
 }
 
 /// The runs under way.
@@ -187,21 +170,29 @@ impl Agents {
         (node, boot_id): (NodeId, Option<BootId>),
         name: String,
         run: u64,
-        (delay, course): (Duration, Course),
+        (delay, levels): (Duration, Vec<Level>),
     ) {
         self.begun.send_modify(|count| *count += 1);
-        let probe = Probe {
-            cmand: self.cmand.clone(),
-            node,
-            boot_id,
+        let operation = Operation {
+            victim: Probe {
+                cmand: self.cmand.clone(),
+                node,
+                boot_id,
+            },
+            name,
+            number: run,
+            levels,
+            watchdog: self.watchdog.clone(),
+            reports: self.sender.clone(),
         };
-        let (sender, watchdog) = (self.sender.clone(), self.watchdog.clone());
         let task = tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            let permit = |progress| permit(sender.clone(), (node, run), progress);
-            let result = fence(&name, &course, &probe, watchdog.as_deref(), &sender, permit).await;
+            let result = operation.run().await;
             // The daemon is gone when nobody receives this.
-            let _ = sender.send(Report::Ended { node, run, result }).await;
+            let _ = operation
+                .reports
+                .send(Report::Ended { node, run, result })
+                .await;
         });
         let task = task.abort_handle();
         self.operations.add(run, (purpose, node), delay, task);
@@ -316,13 +307,6 @@ impl Agents {
         });
     }
 
-    /// Ends any maintenance window.
-    pub(crate) fn end_maintenance(&self) {
-        let (cmand, nodes) = (self.cmand.clone(), Vec::new());
-        let request = cmand_client::Request::Maintenance { nodes, seconds: 0 };
-        tokio::spawn(async move { cmand.ask(request).await });
-    }
-
     /// Restores another node's storage access, for the request with this number.
     pub(crate) fn restore(&self, number: u64, calls: Vec<AgentCall>) {
         let sender = self.sender.clone();
@@ -391,149 +375,6 @@ async fn test(questions: Vec<Question>, runner: Runner<'_>) -> Vec<Tested> {
         });
     }
     answers
-}
-
-/// Asks the daemon whether a run may start an agent, and waits.
-async fn permit(
-    sender: mpsc::Sender<Report>,
-    (node, run): (NodeId, u64),
-    progress: Progress,
-) -> Result<(), String> {
-    loop {
-        let (permit, waiter) = Permit::new();
-        let begin = Report::Begin {
-            node,
-            run,
-            progress: progress.clone(),
-            permit,
-        };
-        let is_heard = sender.send(begin).await.is_ok();
-        match waiter.wait().await {
-            Some(true) if is_heard => return Ok(()),
-            Some(_) => {}
-            None => return Err("another fence daemon has taken over".to_owned()),
-        }
-    }
-}
-
-/// Tries the methods in their order until one succeeds and the node has stopped. The error says
-/// what each of them said.
-async fn fence<F>(
-    node: &str,
-    course: &Course,
-    probe: &Probe,
-    watchdog: Option<&Watchdog>,
-    reports: &mpsc::Sender<Report>,
-    permit: impl Fn(Progress) -> F,
-) -> Result<Done, String>
-where
-    F: Future<Output = Result<(), String>>,
-{
-    if course.levels.is_empty() {
-        return Err(format!(
-            "no fence method is configured for {node}; add [[node.fence]] to cluster.toml, or \
-             make sure that the node is off and run `fence_tool ack` for it"
-        ));
-    }
-    let mut failures = Vec::new();
-    let runner = Runner {
-        daemon: reports,
-        node: probe.node,
-    };
-    for level in &course.levels {
-        let name = &level.name;
-        let end = match level.end {
-            Ok(end) => end,
-            Err(why) => {
-                failures.push(format!("method {name}: {why}"));
-                continue;
-            }
-        };
-        let switch = Switch {
-            node: probe.node,
-            method: name.clone(),
-        };
-        // Sending fails only while the daemon exits.
-        let report = async |report| drop(reports.send(report).await);
-        let leave = async |progress: Progress| {
-            let cut = progress.cut;
-            permit(progress).await?;
-            if let Some(cut) = cut {
-                let input = power::Input::SwitchingOff(switch.clone(), cut);
-                report(Report::Power(input)).await;
-            }
-            Ok(())
-        };
-        let mut result = match watchdog.filter(|_| level.watchdog.is_some()) {
-            Some(watchdog) => {
-                let mut level = level.clone();
-                let armed = armed_terms(&probe.cmand, probe.node).await;
-                level.watchdog = armed.or(level.watchdog);
-                watchdog
-                    .fence(node, probe, permit(watchdog.progress(&level)))
-                    .await
-                    .map(|()| Fenced::default())
-            }
-            None => {
-                level
-                    .run(node, leave, |call, action| runner.fence(call, action))
-                    .await
-            }
-        };
-        if let (Ok(fenced), End::Boot) = (result.clone(), end) {
-            if fenced.found_off {
-                let input = plugs::Input::FoundOff(switch.clone(), level.index);
-                report(Report::Plug(input)).await;
-            }
-            let lives = probe.lives().await;
-            if lives == Ok(true) && level.watchdog.is_none() {
-                report(Report::Refuted(probe.node, level.index)).await;
-            }
-            // This also restores the power of a machine behind a wrong plug.
-            if level.power_on().next().is_some() {
-                let input = match fenced.found_off {
-                    true => power::Input::FoundOff(switch.clone()),
-                    false => power::Input::Off(switch.clone()),
-                };
-                report(Report::Power(input)).await;
-            }
-            result = match lives {
-                Ok(true) => Err(REFUTED.to_owned()),
-                Ok(false) => Ok(fenced),
-                Err(why) => Err(why),
-            };
-        }
-        match result {
-            Ok(_) => {
-                let name = name.clone();
-                let success = success(level.index, end);
-                return Ok(Done {
-                    name,
-                    success,
-                    failures,
-                });
-            }
-            Err(why) => {
-                crate::events::method_failure(probe.node, node, name, &why);
-                failures.push(format!("method {name}: {why}"));
-            }
-        }
-    }
-    Err(failures.join("; "))
-}
-
-/// The domain's record of a method that succeeded.
-fn success(method: u32, end: End) -> Success {
-    let cut_off = match end {
-        End::Boot => None,
-        End::CutOff {
-            unfences_at_start: true,
-        } => Some(CutOff::Unfenced),
-        End::CutOff {
-            unfences_at_start: false,
-        } => Some(CutOff::Fenced),
-    };
-    Success { method, cut_off }
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use fenced_core::NodeId;
 use fenced_core::node::GROUP;
 use fenced_core::node::Input;
 use fenced_core::node::Stored;
+use fenced_core::plugs;
 use fenced_core::wire::Message;
 use fenced_core::wire::WireError;
 use nix::time::ClockId;
@@ -144,6 +145,7 @@ impl Daemon {
         settings.complain();
 
         let (asker, queries) = Cmand::new();
+        asker.tell(cmand_client::Request::WatchLate);
         let mut agents = Agents::new(asker, &paths.cmand);
         let monitor = Monitor::start(&settings.plan, settings.domain.node, agents.sender());
         agents.set_watchdog(settings.watchdog.clone());
@@ -338,6 +340,7 @@ impl Daemon {
                 stale_view,
             }),
             Event::PeerExpelled { node, boot_id } => Some(Input::PeerExpelled(node, boot_id)),
+            Event::Late(nodes) => Some(Input::Plug(plugs::Input::Late(nodes))),
             Event::Tie(tie) => Some(Input::Tie(tie)),
             Event::Config { version } => {
                 self.reload

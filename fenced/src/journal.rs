@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
+use fenced_core::sequence::Done;
 use fenced_core::victim::Record;
 
-use crate::agent::Done;
 use crate::report;
 use crate::settings::Settings;
 

@@ -10,6 +10,8 @@ use cluster_rt::state_writer::StateWriter;
 use fence_agent::AgentCall;
 use fence_agent::Outcome;
 use fence_agent::Plan;
+use fenced_core::node;
+use fenced_core::power::Input;
 use fenced_core::power::Job;
 use fenced_core::power::Output;
 use fenced_core::power::Owed;
@@ -130,16 +132,22 @@ impl PowerOn {
             } else {
                 Action::On
             };
-            let result = run_all(&calls, action).await;
-            match &result {
-                Ok(()) if calls.is_empty() => {}
-                Ok(()) => tracing::info!(%node, name, method, "the power is on"),
-                Err(_) if job.only_reads => {}
-                Err(why) => tracing::warn!(%node, name, method, why, "cannot switch the power on"),
+            let ended = run_all(number, &calls, action).await;
+            match &ended {
+                Input::Ended(_, Ok(())) if !calls.is_empty() => {
+                    tracing::info!(%node, name, method, "the power is on");
+                }
+                Input::Ended(_, Err(why)) if !job.only_reads => {
+                    tracing::warn!(%node, name, method, why, "cannot switch the power on");
+                }
+                Input::Ended(..)
+                | Input::StillOff(..)
+                | Input::SwitchingOff(..)
+                | Input::Off(_)
+                | Input::FoundOff(_) => {}
             }
-            let ended = fenced_core::power::Input::Ended(number, result);
             // Sending fails only while the daemon exits.
-            let _ = reports.send(Report::Power(ended)).await;
+            let _ = reports.send(Report::Input(node::Input::Power(ended))).await;
         });
         self.tasks.insert(number, task.abort_handle());
     }
@@ -160,8 +168,9 @@ fn read(path: &Path) -> io::Result<Vec<Owed>> {
 }
 
 /// One failed device does not keep the others off: a node runs on one of its two supplies.
-async fn run_all(calls: &[AgentCall], action: Action) -> Result<(), String> {
+async fn run_all(job: u64, calls: &[AgentCall], action: Action) -> Input {
     let mut failures = Vec::new();
+    let mut have_all_answered = true;
     for call in calls {
         let device = &call.device;
         match fence_agent::run(call, action).await {
@@ -171,12 +180,17 @@ async fn run_all(calls: &[AgentCall], action: Action) -> Result<(), String> {
                  state before you start it"
             )),
             Outcome::Off => failures.push(format!("device {device} reports off")),
-            Outcome::Failure(why) => failures.push(format!("device {device}: {action}: {why}")),
+            Outcome::Failure(why) => {
+                have_all_answered = false;
+                failures.push(format!("device {device}: {action}: {why}"));
+            }
         }
     }
     if failures.is_empty() {
-        Ok(())
+        Input::Ended(job, Ok(()))
+    } else if have_all_answered {
+        Input::StillOff(job, failures.join("; "))
     } else {
-        Err(failures.join("; "))
+        Input::Ended(job, Err(failures.join("; ")))
     }
 }

@@ -31,6 +31,12 @@ impl Cmand {
         (Self(sender), queries)
     }
 
+    /// Sends a request whose refusal does no harm.
+    pub(crate) fn tell(&self, request: Request) {
+        // This fails only while the daemon exits.
+        let _ = self.0.send((request, oneshot::channel().0));
+    }
+
     pub(crate) async fn ask(&self, request: Request) -> Result<Reply, String> {
         let (answer, reply) = oneshot::channel();
         // If the daemon is exiting, this also drops `answer`.

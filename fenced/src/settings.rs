@@ -95,6 +95,8 @@ impl Settings {
                 undefined: those(&is_undefined),
                 devices: devices(&plan),
                 yields_to: those(&goes_first),
+                readable: BTreeMap::new(),
+                retry_ms_max: fenced_core::domain::RETRY_MS_MAX,
                 detection_ms: config.cluster.detection_ms.into(),
                 tie: tie_times(config),
                 // After so long cmand has a silent daemon's node put out, if the others can do
@@ -135,6 +137,7 @@ impl Settings {
     pub(crate) async fn prepare(&mut self) {
         self.plan.ask_agents().await;
         self.time_attempts();
+        self.domain.readable = self.plan.readable();
     }
 
     /// Notes how long an attempt against each node may take in a tie.

@@ -64,19 +64,12 @@ impl Watchdog {
             method: level.name.clone(),
             device: self.config.device_name(),
             action: config::Action::Reboot,
-            cut: None,
             limit: level.limit(),
         }
     }
 
     /// Makes one attempt, after its announcement has been delivered.
-    pub(crate) async fn fence(
-        &self,
-        name: &str,
-        victim: &Probe,
-        announced: impl Future<Output = Result<(), String>>,
-    ) -> Result<(), String> {
-        announced.await?;
+    pub(crate) async fn fence(&self, name: &str, victim: &Probe) -> Result<(), String> {
         let (begun, boot) = (Instant::now(), victim.boot_id);
         let now = || fenced_core::Instant(elapsed_ms(begun));
         let mut attempt = Attempt::new(self.config.armed(name).disks);
@@ -204,7 +197,7 @@ pub(crate) async fn armed_terms(cmand: &Cmand, node: NodeId) -> Option<Terms> {
     Some(armed(lease)?.terms)
 }
 
-fn elapsed_ms(since: Instant) -> u64 {
+pub(crate) fn elapsed_ms(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 

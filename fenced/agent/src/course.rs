@@ -7,34 +7,20 @@ use std::time::Duration;
 
 use cluster_rt::config::Action;
 use cluster_rt::config::Watchdog;
-use fenced_core::power::Cut;
-use tokio::time::Instant;
+use fenced_core::sequence;
+use fenced_core::sequence::RETRY_PAUSE_MS;
 use watchdog_core::Terms;
 use watchdog_core::fencing::PENDING_TIMEOUT_MS;
 use watchdog_core::pill::DISK_TIMEOUT_S;
 
+use crate::End;
+use crate::Role;
 use crate::metadata::Metadata;
 use crate::method::Delay;
-use crate::method::End;
 use crate::method::Method;
 use crate::method::NOTHING;
-use crate::method::Role;
 use crate::method::Step;
 use crate::run::AgentCall;
-use crate::run::Outcome;
-
-/// Pause between two attempts of a method: a device that was busy or has just restarted answers
-/// then.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// Shortest time worth starting an agent for.
-const SHORTEST: Duration = Duration::from_millis(100);
-
-/// The pause between two reads of a status that is still "on".
-const STATUS_PAUSE: Duration = Duration::from_secs(1);
-
-const STILL_ON: &str = "the device still reports on after the off action; check that the plug \
-                        belongs to the node, and that timeout_s suffices for the device";
 
 /// The purpose of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,23 +77,6 @@ pub struct Progress {
     pub action: Action,
     /// Longest time the run may take, together with the reads of the status that follow it.
     pub limit: Duration,
-    /// Set if it cuts power that the caller must switch on again: see [`Level::power_on`].
-    pub cut: Option<Cut>,
-}
-
-/// The success of a method.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Fenced {
-    /// An agent has switched nothing, because its device was off already.
-    pub found_off: bool,
-}
-
-/// Why an attempt did not fence the node.
-enum Failure {
-    /// The agent's own words, or ours, without secrets.
-    Said(String),
-    /// The run has no business any more, and must start nothing else.
-    NoLeave(String),
 }
 
 impl Course {
@@ -181,192 +150,59 @@ impl Level {
         }
         let before = self.steps.iter().filter(|step| !step.role.is_after());
         let once: Duration = before.map(|step| step.call.timeout).sum();
-        let pauses = RETRY_PAUSE.saturating_mul(self.attempts.saturating_sub(1));
+        let pauses =
+            Duration::from_millis(RETRY_PAUSE_MS).saturating_mul(self.attempts.saturating_sub(1));
         let all = once.saturating_mul(self.attempts).saturating_add(pauses);
         self.timeout.map_or(all, |timeout| timeout.min(all))
     }
 
-    /// The calls that switch the node on again. [`Self::run`] leaves them to the caller.
+    /// The calls that switch the node on again.
     pub fn power_on(&self) -> impl Iterator<Item = &AgentCall> {
-        let steps = self.steps.iter().filter(|step| step.role == Role::PowerOn);
+        self.calls_of(Role::PowerOn)
+    }
+
+    fn calls_of(&self, role: Role) -> impl Iterator<Item = &AgentCall> {
+        let steps = self.steps.iter().filter(move |step| step.role == role);
         steps.map(|step| &step.call)
     }
 
-    /// Runs it against the node, again if it fails, as often and as long as it may. `run` executes
-    /// each agent, and `leave` is asked before each one that switches something. A status needs no
-    /// permission: that takes the total order, which stalls when the victim was a member.
-    ///
-    /// # Errors
-    /// The last failure before the node was fenced, as text without secrets, or the error of
-    /// `leave`.
-    pub async fn run<F, G>(
-        &self,
-        node: &str,
-        leave: impl Fn(Progress) -> F,
-        run: impl Fn(AgentCall, Action) -> G,
-    ) -> Result<Fenced, String>
-    where
-        F: Future<Output = Result<(), String>>,
-        G: Future<Output = Outcome>,
-    {
-        assert!(
-            self.watchdog.is_none(),
-            "only a method with agents proves anything here"
-        );
-        let begun = Instant::now();
-        let left = || match self.timeout {
-            Some(timeout) => timeout.saturating_sub(begun.elapsed()),
-            None => Duration::MAX,
-        };
-        let mut attempt = 1;
-        loop {
-            let why = match self.attempt(node, &left, &leave, &run).await {
-                Ok(fenced) => return Ok(fenced),
-                Err(Failure::NoLeave(why)) => return Err(why),
-                Err(Failure::Said(why)) => why,
-            };
-            if attempt >= self.attempts || left() < RETRY_PAUSE + SHORTEST {
-                return Err(match attempt {
-                    1 => why,
-                    _ => format!("{attempt} attempts failed, the last with: {why}"),
-                });
-            }
-            tracing::debug!(%node, method = self.name, attempt, why, "retrying the fence method");
-            tokio::time::sleep(RETRY_PAUSE).await;
-            attempt += 1;
-        }
+    /// The steps that an operation runs, in the order of [`Self::for_core`].
+    pub fn used_steps(&self) -> impl Iterator<Item = &Step> {
+        let steps = self.steps.iter();
+        steps.filter(|step| !(self.skips_reservations && step.call.is_reservation()))
     }
 
-    async fn attempt<F, G>(
-        &self,
-        node: &str,
-        left: &impl Fn() -> Duration,
-        leave: &impl Fn(Progress) -> F,
-        run: &impl Fn(AgentCall, Action) -> G,
-    ) -> Result<Fenced, Failure>
-    where
-        F: Future<Output = Result<(), String>>,
-        G: Future<Output = Outcome>,
-    {
-        let mut fenced = Fenced::default();
-        for (index, step) in self.steps.iter().enumerate() {
-            if step.role == Role::PowerOn || self.skips_reservations && step.call.is_reservation() {
-                continue;
-            }
-            let mut call = step.call.clone();
-            if !step.role.is_after() {
-                call.timeout = call.timeout.min(left());
-                if call.timeout < SHORTEST {
-                    let text = format!("the method timed out after {} s", self.limit().as_secs());
-                    return Err(Failure::Said(text));
-                }
-            }
-            let result = if step.action == Action::Status {
-                await_off(node, call, run).await
-            } else {
-                let progress = self.progress(index, call.timeout, left());
-                leave(progress).await.map_err(Failure::NoLeave)?;
-                match run_logged(node, &call, step.action, run).await {
-                    Outcome::Success => Ok(()),
-                    Outcome::Off => {
-                        fenced.found_off |= step.role == Role::PowerOff;
-                        Ok(())
-                    }
-                    Outcome::Failure(why) => Err(why),
-                }
-            };
-            if let Err(why) = result {
-                let AgentCall { device, agent, .. } = &step.call;
-                let why = format!("device {device}: agent {agent}: {}: {why}", step.action);
-                if !step.role.is_after() {
-                    return Err(Failure::Said(why));
-                }
-                tracing::warn!(
-                    %node, why,
-                    "the node is fenced, but a device was not switched on again; switch it on by \
-                     hand"
-                );
-            }
-        }
-        Ok(fenced)
-    }
-
-    /// Describes the step with this index and timeout. `left` is the method's remaining time.
-    fn progress(&self, index: usize, timeout: Duration, left: Duration) -> Progress {
-        let step = &self.steps[index];
-        let following = self.steps[index + 1..].iter();
-        let reads = following.take_while(|step| step.action == Action::Status);
-        let reading: Duration = reads.map(|step| step.call.timeout).sum();
-        let limit = timeout + reading.min(left.saturating_sub(timeout));
-        let owes_power_on = step.role == Role::PowerOff && self.power_on().next().is_some();
-        Progress {
-            method: self.name.clone(),
-            device: step.call.device.clone(),
-            action: step.action,
-            limit,
-            cut: owes_power_on.then(|| self.cut(limit)),
-        }
-    }
-
-    fn cut(&self, limit: Duration) -> Cut {
-        let calls_of = |role: Role| {
-            let steps = self.steps.iter().filter(move |step| step.role == role);
-            steps.map(|step| &step.call)
-        };
-        let is_confirmed = |call: &AgentCall| calls_of(Role::Confirm).any(|read| read == call);
-        Cut {
-            limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
+    /// The method without its agents' options.
+    #[must_use]
+    pub fn for_core(&self) -> sequence::Method {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let steps = self
+            .used_steps()
+            .map(|Step { call, action, role }| sequence::Step {
+                role: *role,
+                timeout_ms: ms(call.timeout),
+                label: format!("device {}: agent {}: {action}", call.device, call.agent),
+            });
+        let is_confirmed = |call: &AgentCall| self.calls_of(Role::Confirm).any(|read| read == call);
+        sequence::Method {
+            index: self.index,
+            name: self.name.clone(),
+            end: self.end,
+            steps: steps.collect(),
+            attempts: self.attempts,
+            timeout_ms: self.timeout.map(ms),
             may_resume: self.power_on().any(AgentCall::may_resume),
-            is_transferable: calls_of(Role::PowerOff).count() == 1
-                || calls_of(Role::PowerOff).all(is_confirmed),
+            confirms_all_supplies: self.calls_of(Role::PowerOff).all(is_confirmed),
+            is_watchdog: self.watchdog.is_some(),
         }
     }
-}
-
-async fn run_logged<G: Future<Output = Outcome>>(
-    node: &str,
-    call: &AgentCall,
-    action: Action,
-    run: &impl Fn(AgentCall, Action) -> G,
-) -> Outcome {
-    let begun = Instant::now();
-    let outcome = run(call.clone(), action).await;
-    let ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let AgentCall { device, agent, .. } = call;
-    tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
-    outcome
-}
-
-/// Reads the status until the call's timeout, because a device may accept `off` and act later.
-async fn await_off<G: Future<Output = Outcome>>(
-    node: &str,
-    mut call: AgentCall,
-    run: &impl Fn(AgentCall, Action) -> G,
-) -> Result<(), String> {
-    let deadline = Instant::now() + call.timeout;
-    let mut was_on = false;
-    while call.timeout >= SHORTEST {
-        match run_logged(node, &call, Action::Status, run).await {
-            Outcome::Off => return Ok(()),
-            Outcome::Success => was_on = true,
-            // The last read had only the rest of the time.
-            Outcome::Failure(_) if was_on && Instant::now() >= deadline => break,
-            Outcome::Failure(why) => return Err(why),
-        }
-        tokio::time::sleep_until(deadline.min(Instant::now() + STATUS_PAUSE)).await;
-        call.timeout = deadline.saturating_duration_since(Instant::now());
-    }
-    Err(STILL_ON.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
-
     use cluster_rt::config::Options;
 
     use super::*;
-    use crate::run::AgentCall;
 
     const FABRIC: &str = "<resource-agent><actions><action name=\"off\"/><action name=\"on\"/>\
         </actions></resource-agent>";
@@ -396,67 +232,30 @@ mod tests {
     const POWER: &str = "<resource-agent><actions><action name='off'/><action name='on'/>\
         <action name='reboot'/><action name='status'/></actions></resource-agent>";
 
-    /// Runs a method with these devices, each with a timeout of 5 s. Its `off` returns after 1 s,
-    /// and takes effect after `acts_s`. Returns the result, and the announcements.
-    async fn fence_late(devices: usize, acts_s: u64) -> (Result<Fenced, String>, Vec<Progress>) {
-        let known = BTreeMap::from([("bmc".to_owned(), Metadata::parse(POWER).unwrap())]);
-        let mut method = method("m", "bmc");
+    /// The level of a method with this many devices of one agent.
+    fn level(agent: &str, metadata: &str, devices: usize) -> Level {
+        let known = BTreeMap::from([(agent.to_owned(), Metadata::parse(metadata).unwrap())]);
+        let mut method = method("m", agent);
         method.calls = vec![(method.calls[0].0.clone(), None); devices];
-        let level = Course::new(Purpose::Tie, &[method], &known)
+        Course::new(Purpose::Tie, &[method], &known)
             .levels
-            .remove(0);
-        assert_eq!(level.power_on().count(), devices);
-        let begun = Instant::now();
-        let announced = RefCell::new(Vec::new());
-        let leave = async |progress| {
-            announced.borrow_mut().push(progress);
-            Ok(())
-        };
-        let run = async |_, action| match action {
-            Action::Off => {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                Outcome::Success
-            }
-            Action::Status if begun.elapsed().as_secs() < acts_s => Outcome::Success,
-            Action::Status => Outcome::Off,
-            Action::On | Action::Reboot | Action::Monitor => panic!("{action}"),
-        };
-        let result = level.run("n2", leave, run).await;
-        assert!(begun.elapsed() <= level.limit());
-        // The turns of a tie follow from these limits, so all members must have the same.
-        assert_eq!(level.limit().as_secs(), [5, 20][devices - 1]);
-        (result, announced.into_inner())
+            .remove(0)
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_off_of_one_device_is_believed_and_those_of_several_are_confirmed() {
-        let (result, announced) = fence_late(1, 99).await;
-        assert_eq!(result, Ok(Fenced::default()));
-        assert!(matches!(&announced[..], [off] if off.cut.is_some() && off.limit.as_secs() == 5));
-        let (result, _) = fence_late(2, 99).await;
-        assert!(result.unwrap_err().contains("still reports on"));
+    /// The turns of a tie follow from these limits, so all members must have the same.
+    #[test]
+    fn one_device_has_one_timeout_and_several_have_two_each() {
+        let limits = [1, 2].map(|devices| level("pdu", POWER, devices).limit().as_secs());
+        assert_eq!(limits, [5, 20]);
     }
 
     #[test]
-    fn only_an_on_that_the_method_would_notice_may_come_from_another_node() {
-        let cut = |agent: &str, metadata: &str, devices| {
-            let known = BTreeMap::from([(agent.to_owned(), Metadata::parse(metadata).unwrap())]);
-            let mut method = method("m", agent);
-            method.calls = vec![(method.calls[0].0.clone(), None); devices];
-            Course::new(Purpose::Victim, &[method], &known).levels[0].cut(Duration::ZERO)
-        };
+    fn the_core_learns_what_makes_an_on_dangerous() {
         let blind = POWER.replace("<action name='status'/>", "");
-        assert!(cut("pdu", POWER, 1).is_transferable && cut("pdu", POWER, 2).is_transferable);
-        assert!(!cut("pdu", &blind, 2).is_transferable);
-        assert!(cut("fence_virsh", POWER, 1).may_resume && !cut("pdu", POWER, 1).may_resume);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_last_off_of_several_announces_all_reads() {
-        let (result, announced) = fence_late(2, 6).await;
-        assert_eq!(result, Ok(Fenced::default()));
-        let limits = announced.iter().map(|progress| progress.limit.as_secs());
-        assert!(limits.eq([5, 15]));
+        assert!(level("pdu", POWER, 2).for_core().confirms_all_supplies);
+        assert!(!level("pdu", &blind, 2).for_core().confirms_all_supplies);
+        assert!(level("fence_virsh", POWER, 1).for_core().may_resume);
+        assert!(!level("pdu", POWER, 1).for_core().may_resume);
     }
 
     #[test]
@@ -472,21 +271,14 @@ mod tests {
         assert_eq!(limit(Purpose::Tie, &[power]), 7 + 10);
     }
 
-    #[tokio::test]
-    async fn tie_skips_the_reservation_of_a_power_method() {
+    #[test]
+    fn tie_skips_the_reservation_of_a_power_method() {
         let mut both = [method("m", "pdu")];
         both[0].calls.extend(method("m", "fence_scsi").calls);
         for (purpose, count) in [(Purpose::Victim, 2), (Purpose::Tie, 1)] {
-            let (level, agents) = (
-                course(purpose, &both).levels.remove(0),
-                RefCell::new(Vec::new()),
-            );
-            let run = |call: AgentCall, _| {
-                agents.borrow_mut().push(call.agent);
-                async { Outcome::Success }
-            };
-            level.run("n2", |_| async { Ok(()) }, run).await.unwrap();
-            assert_eq!(agents.take(), ["pdu", "fence_scsi"][..count]);
+            let level = course(purpose, &both).levels.remove(0);
+            let agents = Vec::from_iter(level.used_steps().map(|step| &step.call.agent));
+            assert_eq!(agents, ["pdu", "fence_scsi"][..count]);
             assert_eq!(level.limit().as_secs(), 10);
         }
     }
@@ -503,58 +295,5 @@ mod tests {
         assert_eq!((delays[0], delays[2], delays[3]), (least, most, least));
         assert!(delays.iter().all(|delay| (least..=most).contains(delay)));
         assert_eq!(Delay::default().at(u64::MAX), Duration::ZERO);
-    }
-
-    #[tokio::test]
-    async fn a_method_is_tried_as_often_as_it_may_and_no_longer() {
-        let tries = async |attempts, timeout: Option<u64>, is_left: bool| {
-            let mut method = method("m", "false");
-            method.attempts = attempts;
-            method.timeout = timeout.map(Duration::from_secs);
-            let asked = RefCell::new(Vec::new());
-            let leave = async |progress: Progress| {
-                asked.borrow_mut().push(progress.limit);
-                is_left.then_some(()).ok_or_else(|| "not now".to_owned())
-            };
-            let level = course(Purpose::Victim, &[method]).levels.remove(0);
-            let said = level
-                .run("n2", leave, async |call, action| {
-                    crate::run(&call, action).await
-                })
-                .await
-                .unwrap_err();
-            (asked.into_inner().len(), said)
-        };
-        let (count, said) = tries(2, None, true).await;
-        assert!(
-            count == 2 && said.starts_with("2 attempts failed, the last with: device d"),
-            "{said}"
-        );
-        // The rest of the second is no more than the pause.
-        assert_eq!(tries(9, Some(1), true).await.0, 1);
-        assert_eq!(tries(9, None, false).await, (1, "not now".to_owned()));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_agent_has_no_more_time_than_its_method_and_what_comes_too_late_is_a_failure() {
-        let agent = crate::run::tests::script("too-late", "exec sleep 1000");
-        let mut method = method("m", agent.to_str().unwrap());
-        let timeout = Duration::from_secs(100);
-        method.timeout = Some(timeout);
-        method.calls[0].0.timeout = 2 * timeout;
-        let level = course(Purpose::Victim, &[method]).levels.remove(0);
-        let limit = RefCell::new(Duration::ZERO);
-        let leave = async |progress: Progress| {
-            limit.replace(progress.limit);
-            Ok(())
-        };
-        let said = level
-            .run("n2", leave, async |call, action| {
-                crate::run(&call, action).await
-            })
-            .await
-            .unwrap_err();
-        assert!(said.contains("killed"), "{said}");
-        assert!(limit.into_inner() <= timeout);
     }
 }

@@ -15,7 +15,8 @@
 //! 3. All power supplies of a node are off at the same time before it counts as fenced. The caller
 //!    switches them on again.
 //!
-//! `fenced-core` decides which nodes are fenced and when. `cmand-config` parses the configuration.
+//! `fenced-core` decides which nodes are fenced and when, and which step runs next. `cmand-config`
+//! parses the configuration.
 
 mod course;
 mod group;
@@ -32,7 +33,6 @@ mod target;
 mod validation;
 
 pub use course::Course;
-pub use course::Fenced;
 pub use course::Level;
 pub use course::Progress;
 pub use course::Purpose;
@@ -42,21 +42,21 @@ pub use fence_device::SecretsError as PlanError;
 pub use fence_device::Severity;
 pub use fence_device::find;
 pub use fence_device::search_path;
+pub use fenced_core::sequence::End;
+pub use fenced_core::sequence::Outcome;
+pub use fenced_core::sequence::Role;
 pub use kind::Kind;
 pub use metadata::Metadata;
 pub use metadata::MetadataError;
 pub use metadata::Parameter;
 pub use method::Delay;
-pub use method::End;
 pub use method::Method;
-pub use method::Role;
 pub use method::Step;
 pub use plan::Check;
 pub use plan::Device;
 pub use plan::Plan;
 pub use plan::Question;
 pub use run::AgentCall;
-pub use run::Outcome;
 pub use run::metadata;
 pub use run::run;
 pub use secrets::Source;

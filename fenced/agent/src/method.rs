@@ -5,9 +5,10 @@
 //! later. A plain `reboot` would wait for a machine that cannot power on, and would let a node run
 //! on its second supply.
 //!
-//! The `off` of a method's only device is believed: the stock agents read the status themselves, and
-//! a second run would fail on a slow login, or on a guest that its manager has restarted. Several
-//! devices report their status after the last `off`, because the first may be on again by then.
+//! The `off` of a method's only device is believed: the stock agents read the status themselves,
+//! and a second run would fail on a slow login, or on a guest that its manager has restarted.
+//! Several devices report their status after the last `off`, because the first may be on again by
+//! then.
 //!
 //! A node that is only cut off from its storage may run on. Nothing switches that on again before
 //! somebody has seen to the node, whatever the configuration asks for.
@@ -15,6 +16,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::End;
+use crate::Role;
 use crate::kind::Kind;
 use crate::metadata::Metadata;
 use crate::run::AgentCall;
@@ -54,41 +57,6 @@ pub struct Step {
     pub action: Action,
     /// Its part in the method.
     pub role: Role,
-}
-
-/// The part of a [`Step`] in its method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// Switches a power device off.
-    PowerOff,
-    /// Any other action that fences, or that is a condition for it.
-    Fence,
-    /// Reads the status until it is "off".
-    Confirm,
-    /// Switches on something other than power. It runs only after the node was seen to be off.
-    Restore,
-    /// Switches a power device on. This follows the fencing operation, whatever its result.
-    PowerOn,
-}
-
-impl Role {
-    /// Whether the node is fenced before this step, so that its result does not matter.
-    #[must_use]
-    pub fn is_after(self) -> bool {
-        matches!(self, Self::Restore | Self::PowerOn)
-    }
-}
-
-/// The state of a node after a method has succeeded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// The boot it was in has ended.
-    Boot,
-    /// The node is cut off from storage or network, and may run on.
-    CutOff {
-        /// It is unfenced when it joins the cluster in another boot, without an operator.
-        unfences_at_start: bool,
-    },
 }
 
 /// A way to fence a node: calls of agents, each with what the configuration asks of it.
@@ -142,7 +110,9 @@ impl Method {
             };
             steps.push(step(call, Action::Off, role));
         }
-        for (call, kind) in calls_with(Action::Off) {
+        // Another node may switch the devices on, once the first `off` has timed out. If a later
+        // device acts late, only a status of the first one after its own shows that both were off.
+        for (call, kind) in calls_with(Action::Off).rev() {
             if matches!(kind, Kind::Power | Kind::Fabric) && has_status(call, known) {
                 steps.push(step(call, Action::Status, Role::Confirm));
             }
@@ -490,16 +460,16 @@ mod tests {
             (&[("pdu", Off)], "off0"),
             (
                 &[("pdu", Reboot), ("pdu", Reboot)],
-                "off0 off1 status0 status1 on0* on1*",
+                "off0 off1 status1 status0 on0* on1*",
             ),
             // The form of old configurations, in its order and in a wrong one.
             (
                 &[("pdu", Off), ("pdu", Off), ("pdu", On), ("pdu", On)],
-                "off0 off1 status0 status1 on2* on3*",
+                "off0 off1 status1 status0 on2* on3*",
             ),
             (
                 &[("pdu", Off), ("pdu", On), ("pdu", Off), ("pdu", On)],
-                "off0 off2 status0 status2 on1* on3*",
+                "off0 off2 status2 status0 on1* on3*",
             ),
             // An agent that cannot tell the state is believed; so is an agent of which nothing is
             // known.
@@ -547,11 +517,7 @@ mod tests {
 
     #[test]
     fn without_a_word_an_agent_does_what_it_does_best() {
-        for (agent, want) in [
-            ("pdu", "off0 status0 on0*"),
-            ("san", "off0"),
-            ("own", "reboot0"),
-        ] {
+        for (agent, want) in [("pdu", "off0 on0*"), ("san", "off0"), ("own", "reboot0")] {
             let mut method = method(&[(agent, Action::On)]);
             method.calls[0].1 = None;
             assert_eq!(shown(&method), want, "{agent}");

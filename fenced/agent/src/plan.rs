@@ -22,6 +22,8 @@ use fence_device::Complaint;
 use fence_device::Credentials;
 use fence_device::SecretsError as PlanError;
 use fence_device::add_secrets;
+use fenced_core::plugs::Readable;
+use fenced_core::power::Switch;
 use fenced_core::turns::Attempt;
 
 use crate::AgentCall;
@@ -190,6 +192,15 @@ impl AgentCall {
     #[must_use]
     pub fn may_resume(&self) -> bool {
         crate::stock::may_resume(&self.agent)
+    }
+
+    /// The agent and its options, without secrets.
+    fn describe(&self) -> String {
+        let options = self
+            .options
+            .names()
+            .map(|name| (name, self.options.open(name)));
+        format!("{} {:?}", self.agent, Vec::from_iter(options))
     }
 
     /// Whether both calls switch the same supply, even if the device's address has changed.
@@ -361,6 +372,42 @@ impl Plan {
                 !calls.is_empty() && calls.iter().all(|call| self.has_status(call))
             })
             .collect()
+    }
+
+    /// The methods of [`Self::supplies`], for the core.
+    #[must_use]
+    pub fn readable(&self) -> BTreeMap<Switch, Readable> {
+        let mut readable = BTreeMap::new();
+        for (&node, methods) in &self.methods {
+            let supplies = self.supplies(node);
+            let first = methods
+                .iter()
+                .find(|method| !method.supplies(&self.known).is_empty());
+            for (index, method) in (0..).zip(methods) {
+                if let Some(calls) = supplies.get(method.name.as_str()) {
+                    let asks_early =
+                        first == Some(method) && calls.iter().all(|call| self.asks_early(call));
+                    let method = method.name.clone();
+                    let target = calls.iter().map(AgentCall::describe).collect();
+                    readable.insert(
+                        Switch { node, method },
+                        Readable {
+                            index,
+                            asks_early,
+                            target,
+                        },
+                    );
+                }
+            }
+        }
+        readable
+    }
+
+    /// A suspended guest may be resumed at any time, so its "off" is no evidence of death.
+    fn asks_early(&self, call: &AgentCall) -> bool {
+        let mut devices = self.sources.devices.iter();
+        !call.may_resume()
+            && devices.any(|(device, _)| device.name == call.device && device.ask_early)
     }
 
     /// Whether the agent of a call can report the status.
@@ -585,6 +632,48 @@ mod tests {
         assert_eq!(san.options.open("agent"), Some("fence_san"));
         let intervals: Vec<_> = plan.devices.iter().map(|device| device.interval).collect();
         assert_eq!(intervals, [None, Some(Duration::from_secs(60))]);
+    }
+
+    #[test]
+    fn only_the_first_power_method_is_asked_early_and_never_about_a_guest_that_may_resume() {
+        const POWER: &str = "<resource-agent><actions><action name='off'/><action name='on'/>\
+            <action name='reboot'/><action name='status'/></actions></resource-agent>";
+        let asked = |agent: &str, key: &str| {
+            let method = |name| {
+                format!("[[node.fence]]\nname = '{name}'\ndevices = [{{ device = '{name}' }}]\n")
+            };
+            let device = |name, agent| {
+                format!("[[fence_device]]\nname = '{name}'\nagent = '{agent}'\n{key}\n")
+            };
+            let text = format!(
+                "[cluster]\nname = 'a'\n\
+                 [[node]]\nid = 1\nname = 'n1'\naddress = '192.0.2.1'\n{}{}{}{}",
+                ["dump", "first", "second"].map(method).concat(),
+                device("dump", "fence_kdump"),
+                device("first", agent),
+                device("second", "fence_ipmilan"),
+            );
+            let mut plan = Plan::new(&cluster_rt::config::parse(&text).unwrap(), None).unwrap();
+            plan.use_metadata(|_| Metadata::parse(POWER).ok());
+            let early = plan
+                .readable()
+                .into_iter()
+                .filter(|(_, method)| method.asks_early);
+            let is_told = plan
+                .complaints
+                .iter()
+                .any(|it| it.message.contains("ask_early"));
+            (
+                Vec::from_iter(early.map(|(_, method)| method.index)),
+                is_told,
+            )
+        };
+        assert_eq!(asked("fence_redfish", "ask_early = true"), (vec![1], false));
+        assert_eq!(asked("fence_redfish", ""), (vec![], false));
+        assert_eq!(
+            asked("fence_vmware_rest", "ask_early = true"),
+            (vec![], true)
+        );
     }
 
     #[test]

@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio::time::timeout_at;
 
+use crate::Outcome;
 use crate::Source;
 use crate::group;
 use crate::group::ControlGroup;
@@ -86,17 +87,6 @@ pub struct AgentCall {
     pub timeout: Duration,
     /// Set if the device has an `options_file`, which each run reads again.
     pub source: Option<Arc<Source>>,
-}
-
-/// How one run ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    /// Exit status 0; of [`Action::Status`]: the node is on.
-    Success,
-    /// Exit status 2 of [`Action::Status`]: the node is off. Of [`Action::Off`]: it was off already.
-    Off,
-    /// Anything else, in words without secrets.
-    Failure(String),
 }
 
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes

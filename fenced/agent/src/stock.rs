@@ -46,7 +46,7 @@ const NEED_REBOOT: [&str; 4] = [
 ];
 
 /// Power agents that call a suspended, saved or hibernated guest "off". Their `on` resumes it.
-const MAY_RESUME: [&str; 11] = [
+const MAY_RESUME: [&str; 13] = [
     AWS,
     "fence_azure_arm",
     "fence_ovm",
@@ -54,10 +54,12 @@ const MAY_RESUME: [&str; 11] = [
     "fence_skalar",
     "fence_vbox",
     "fence_virsh",
+    "fence_virt",
     "fence_vmware",
     "fence_vmware_rest",
     "fence_vmware_soap",
     "fence_vmware_vcloud",
+    "fence_xvm",
 ];
 
 const AWS: &str = "fence_aws";

@@ -43,6 +43,16 @@ impl Validation<'_> {
     pub(crate) fn complaints(&self) -> Vec<Complaint> {
         let mut found = self.shared_calls();
         found.extend(self.circular_devices());
+        for device in self.devices.iter().filter(|device| device.ask_early) {
+            if stock::may_resume(&device.agent) {
+                let message = format!(
+                    "device {}: ask_early has no effect, because {} calls a suspended guest off; \
+                     remove it",
+                    device.name, device.agent
+                );
+                found.push(Complaint::warning(device.line, message));
+            }
+        }
         for node in self.nodes {
             found.extend(self.coverage(node));
             let error = crate::reservation::key_error(self.methods, NodeId(node.id));

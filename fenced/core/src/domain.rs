@@ -25,6 +25,7 @@ pub use crate::turns::RETRY_DELAY_MS;
 pub use change::REASON_LIMIT;
 pub use config::Config;
 pub use config::LIMITS;
+pub use config::RETRY_MS_MAX;
 pub use effect::Effect;
 pub use effect::LOG_EVERY;
 pub use effect::LOG_FULL;
@@ -102,6 +103,7 @@ impl Domain {
         debug_assert_eq!(config.node, self.group.config.node);
         self.group.config = config;
         self.refuted = Refuted::default();
+        self.operations.forget_failures(|_| true);
         fx.push(Effect::Changed);
         self.handle_timeout(now, fx);
     }
@@ -198,7 +200,7 @@ impl Domain {
             Message::Open { number, .. } => {
                 fx.extend((is_own && self.is_sound()).then_some(Effect::Open { number }));
             }
-            Message::Uses { .. } | Message::Owes { .. } => {}
+            Message::Uses { .. } | Message::Owes { .. } | Message::Suspects { .. } => {}
             Message::Knows { protocol } => self.protocols.note(from, protocol),
             Message::Accuse {
                 node,
@@ -208,6 +210,7 @@ impl Domain {
             } => {
                 // Only an operator names no boot.
                 self.refuted.forget(node);
+                self.operations.forget_failures(|victim| victim == node);
                 self.deliver(now, from, message, fx);
                 fx.extend(is_own.then_some(Effect::Answered { request }));
             }
@@ -287,13 +290,15 @@ impl Domain {
                     previous,
                     step,
                 } => {
-                    operations.note_claimed(group, node, run, step, fx);
+                    operations.note_claimed(now, group, node, run, step, fx);
                     if let Some(previous) = previous.filter(|it| *it != run) {
                         operations.abandon(group, node, previous, fx);
                     }
                 }
                 Applied::ClaimRejected(node, run) => operations.abandon(group, node, run, fx),
-                Applied::Failed(node, run, error) => operations.note_failed(node, run, error, fx),
+                Applied::Failed(node, run, error) => {
+                    operations.note_failed(group, node, run, error, fx)
+                }
                 Applied::Released(node) => operations.note_released(node),
             }
         }
@@ -394,7 +399,7 @@ impl Domain {
     pub fn handle_tie(&mut self, now: Instant, tie: Option<Tie>, fx: &mut Vec<Effect>) {
         let start = tie.map(|tie| TieStart {
             tie,
-            at_ms: now.0.saturating_sub(tie.postponed_ms),
+            at_ms: now.after(tie.early_ms).0.saturating_sub(tie.postponed_ms),
             yields: match tie.preferred {
                 Some(preferred) => preferred == tie.node,
                 None => self.group.config.yields_to.contains(&tie.node),
@@ -402,6 +407,15 @@ impl Domain {
         });
         self.race.set(now, &self.group, &self.operations, start, fx);
         self.poll_race(now, fx);
+    }
+
+    /// Sets the nodes whose devices have said "off". A tie with one of them needs no turn.
+    pub(crate) fn set_off(&mut self, now: Instant, nodes: BTreeSet<NodeId>, fx: &mut Vec<Effect>) {
+        if nodes != self.race.off {
+            self.race.off = nodes;
+            self.race.hasten(now, &self.group.config);
+            self.poll_race(now, fx);
+        }
     }
 
     /// Fences the peer of a tie at once, for an operator. Returns `false` for any other node.
@@ -432,4 +446,4 @@ impl Domain {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -33,6 +33,7 @@
 //! 9. What a daemon has switched off, it switches on again or reports, and others do that if it is
 //!    lost ([`power`]).
 //! 10. A method that says "off" for a running member is not used against it ([`plugs`]).
+//! 11. Evidence that a node is off shortens waits, and never replaces its fencing ([`sequence`]).
 
 pub mod domain;
 pub mod node;
@@ -40,6 +41,7 @@ pub mod past;
 pub mod plugs;
 pub mod power;
 pub mod run;
+pub mod sequence;
 pub mod snapshot;
 pub mod turns;
 pub mod victim;

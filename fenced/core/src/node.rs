@@ -33,10 +33,13 @@ use crate::NodeId;
 use crate::domain::Domain;
 use crate::domain::Effect;
 use crate::domain::commands::Undelivered;
+use crate::plugs;
 use crate::plugs::Plugs;
+use crate::plugs::Rank;
 use crate::power;
 use crate::power::Debts;
 use crate::power::Sureties;
+use crate::sequence::Method;
 use crate::victim::How;
 use crate::wire::Message;
 use crate::wire::OWES_PROTOCOL;
@@ -48,6 +51,16 @@ pub const GROUP: &str = "fence:default";
 /// The error of an operation against a renamed node.
 const RENAMED: &str = "the node's id belongs to another machine in the new configuration, and \
                        no fence method is configured for that one yet; restart fenced";
+
+/// Why a method is skipped: its success was false.
+pub const REFUTED: &str = "skipped, because the node has kept running after this method reported \
+                           success; correct its plug, or run `fence_tool fence` to try it again";
+
+/// Why a method is skipped: its status was false.
+pub const WRONG_PLUG: &str = "skipped, because it has reported off while the node was running; \
+                              correct its plug or its host";
+
+const OUT_OF_TURN: &str = "skipped until this node's turn in the fence race";
 
 /// A fence daemon.
 #[derive(Debug)]
@@ -174,6 +187,28 @@ impl Node {
         self.parts.plugs.wrong()
     }
 
+    /// Orders a node's methods for the next operation, and marks those that must be skipped.
+    pub fn arrange(&self, now: Instant, node: NodeId, methods: &mut [Method]) {
+        let plugs = &self.parts.plugs;
+        let switch = |method: &Method| power::Switch {
+            node,
+            method: method.name.clone(),
+        };
+        methods.sort_by_key(|method| plugs.rank(now, &switch(method)));
+        for method in methods {
+            let switch = switch(method);
+            if plugs.wrong().any(|wrong| *wrong == switch) {
+                method.end = Err(WRONG_PLUG);
+            } else if !method.is_watchdog && self.domain.is_refuted(node, method.index) {
+                // A watchdog cannot reset another machine, so it is used again.
+                method.end = Err(REFUTED);
+            } else if self.domain.is_out_of_turn(node) && plugs.rank(now, &switch) != Rank::SaidOff
+            {
+                method.end = Err(OUT_OF_TURN);
+            }
+        }
+    }
+
     /// The failure of a client for which this daemon must keep running, if there is one.
     #[must_use]
     pub fn guarded_failure(&self) -> Option<&str> {
@@ -209,6 +244,9 @@ impl Parts {
             Input::Message(from, message) => {
                 if let Message::Owes { debts } = *message {
                     self.sureties.handle_announcement(now, from, debts);
+                } else if let Message::Suspects { switch } = *message {
+                    self.plugs
+                        .handle(now, plugs::Input::Suspected(switch), domain);
                 } else {
                     domain.handle_message(now, from, *message, fx);
                 }
@@ -225,7 +263,10 @@ impl Parts {
             Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
             Input::Refuted(node, method) => domain.handle_refuted(node, method, fx),
-            Input::Plug(input) => self.plugs.handle(now, input, domain),
+            Input::Plug(input) => {
+                let outputs = self.plugs.handle(now, input, domain);
+                cx.out.extend(outputs.into_iter().map(Output::Plug));
+            }
             Input::Power(input) => {
                 if matches!(input, power::Input::SwitchingOff(..)) {
                     self.sureties.note_switching_off();
@@ -312,7 +353,8 @@ impl Parts {
         self.route_effects(cx);
         if let Some(settings) = self.reload.poll(cx.domain) {
             cx.out.push(Output::Reconfigured);
-            self.plugs.note_reconfigured(cx.now);
+            self.plugs
+                .note_reconfigured(cx.now, cx.domain.config(), &settings.domain);
             cx.domain
                 .reconfigure(cx.now, settings.domain.clone(), &mut cx.effects);
             if let Some((storage, new)) = self.storage.as_mut().zip(settings.storage.clone()) {
@@ -323,8 +365,9 @@ impl Parts {
         }
         self.unfencing.poll(cx);
         self.pay_debts(cx);
-        let checks = self.plugs.poll(cx.now, cx.domain);
-        cx.out.extend(checks.into_iter().map(Output::CheckPlug));
+        self.announce(cx);
+        let questions = self.plugs.poll(cx.now, cx.domain, &mut cx.effects);
+        cx.out.extend(questions.into_iter().map(Output::Plug));
         self.clients.publish(cx, self.awaits_unfencing());
         self.published.update(cx);
         self.requests.poll(cx, &self.reload);
@@ -343,9 +386,20 @@ impl Parts {
             }
             cx.out.push(Output::Power(output));
         }
+    }
+
+    /// Tells the other daemons of this one's debts, and of the wrong plugs that it has found.
+    fn announce(&mut self, cx: &mut Context) {
         if cx.domain.may_fence() && cx.domain.protocol() >= OWES_PROTOCOL {
-            cx.effects
-                .extend(self.sureties.poll(&self.debts).map(Effect::Send));
+            let wrong = self.plugs.take_announcements().into_iter();
+            let wrong = wrong.map(|switch| Message::Suspects { switch });
+            cx.effects.extend(
+                self.sureties
+                    .poll(&self.debts)
+                    .into_iter()
+                    .chain(wrong)
+                    .map(Effect::Send),
+            );
         }
     }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Switches on what a fencing has switched off.
 //!
-//! A power method fences by `off`. Its `on` is not part of the fencing: it is a *debt*, which begins
-//! with the `off` and outlasts a failure, a cancellation and the daemon itself. Other daemons take
-//! it over if this one is lost (`power/sureties.rs`).
+//! A power method fences by `off`. Its `on` is not part of the fencing: it is a *debt*, which
+//! begins with the `off` and outlasts a failure, a cancellation and the daemon itself. Other
+//! daemons take it over if this one is lost (`power/sureties.rs`).
 //!
 //! 1. The `on` runs when the method has succeeded. Many devices serve one login at a time, so other
 //!    victims on the same device go first, and one `on` runs at a time.
@@ -34,6 +34,9 @@ pub const ATTEMPTS: u32 = 3;
 
 /// The pause after a failure. It gives a management controller time to boot after its PDU.
 pub const RETRY_MS: u64 = 30_000;
+
+/// The pause after a failed read of the status, whose cause may be a wrong password.
+const FAILED_READ_MS: u64 = 300_000;
 
 /// One power method of one node. Unlike its index, a method's name survives a push.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,6 +82,8 @@ pub enum Input {
     FoundOff(Switch),
     /// The result of the [`Job`] with this number.
     Ended(u64, Result<(), String>),
+    /// The devices of that job have answered, but this text says which of them are off.
+    StillOff(u64, String),
 }
 
 /// A run of agents that pays a debt, or checks it.
@@ -145,6 +150,8 @@ struct Debt {
     running: Option<Running>,
     /// The error of the last job, unless that has succeeded.
     failure: Option<String>,
+    /// The last job has only read, and an agent has failed.
+    has_failed_to_read: bool,
 }
 
 impl Debt {
@@ -160,6 +167,7 @@ impl Debt {
             not_before: Instant::default(),
             running: None,
             failure: None,
+            has_failed_to_read: false,
         }
     }
 
@@ -183,6 +191,9 @@ impl Debt {
         let awaits_confirmation = activity.is_being_fenced && !self.is_confirmed;
         if awaits_confirmation || activity.is_device_needed {
             return None;
+        }
+        if self.has_failed_to_read && !activity.is_running {
+            return Some(self.not_before.after(FAILED_READ_MS - RETRY_MS));
         }
         Some(self.not_before)
     }
@@ -231,17 +242,25 @@ impl Debts {
                 }
             }
             Input::FoundOff(switch) => self.all.get_mut(&switch)?.confirm(now),
-            Input::Ended(number, result) => self.finish(now, number, result),
+            Input::Ended(number, result) => self.finish(now, number, result.is_ok(), result),
+            Input::StillOff(number, text) => self.finish(now, number, true, Err(text)),
         }
         None
     }
 
-    fn finish(&mut self, now: Instant, number: u64, result: Result<(), String>) {
+    fn finish(
+        &mut self,
+        now: Instant,
+        number: u64,
+        has_answered: bool,
+        result: Result<(), String>,
+    ) {
         self.all.retain(|_, debt| {
             let Some(running) = debt.running.take_if(|running| running.number == number) else {
                 return true;
             };
             debt.failure = result.clone().err();
+            debt.has_failed_to_read = debt.attempts_left == 0 && !has_answered;
             if result.is_err() {
                 debt.attempts_left = debt.attempts_left.saturating_sub(1);
                 debt.not_before = now.after(RETRY_MS);

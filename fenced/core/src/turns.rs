@@ -245,9 +245,10 @@ impl Turns {
         self.start.after(self.round_ms)
     }
 
-    /// When to try again after an attempt has failed. A turn is used up to its end.
-    pub(crate) fn retry(&self, now: Instant) -> Instant {
-        let (turn, due) = (self.turn(now), now.after(RETRY_DELAY_MS));
+    /// When to try again after an attempt has failed, if the pause after it ends at `due`. A turn
+    /// is used up to its end.
+    pub(crate) fn retry(&self, now: Instant, due: Instant) -> Instant {
+        let turn = self.turn(now);
         if now < turn.closes {
             due.clamp(turn.opens, turn.closes)
         } else {

@@ -28,6 +28,7 @@ use crate::BootId;
 use crate::Incarnation;
 use crate::NodeId;
 use crate::power::Owed;
+use crate::power::Switch;
 use crate::run::RunId;
 use crate::snapshot::Contents;
 use crate::victim::Record;
@@ -36,7 +37,7 @@ use crate::victim::Victim;
 /// The protocol that every member knows.
 pub const FIRST_PROTOCOL: u32 = protocols::FENCED.min as u32;
 
-/// The protocol that brought [`Message::Owes`].
+/// The protocol that brought [`Message::Owes`] and [`Message::Suspects`].
 pub const OWES_PROTOCOL: u32 = 2;
 
 /// The highest protocol that this build knows.
@@ -157,6 +158,11 @@ pub enum Message {
     Owes {
         /// One for each power method of a node.
         debts: Vec<Owed>,
+    },
+    /// The sender has seen a method say "off" for a running node, so all daemons should check it.
+    Suspects {
+        /// The method.
+        switch: Switch,
     },
     /// An operator says that the storage of a node is switched on again.
     Unfence {
@@ -292,6 +298,7 @@ impl Message {
             | Self::Uses { .. }
             | Self::Knows { .. }
             | Self::Owes { .. }
+            | Self::Suspects { .. }
             | Self::Unfence { .. }
             | Self::Acknowledge { .. } => None,
         }
@@ -302,9 +309,9 @@ impl Message {
     /// # Errors
     /// None for the messages of this type; the signature is the encoder's.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
-        let is_owes = matches!(self, Self::Owes { .. });
+        let is_later = matches!(self, Self::Owes { .. } | Self::Suspects { .. });
         let envelope = Envelope {
-            version: if is_owes {
+            version: if is_later {
                 OWES_PROTOCOL
             } else {
                 FIRST_PROTOCOL

@@ -6,6 +6,7 @@
 
 mod calls;
 mod complaint;
+mod early;
 mod program;
 mod secrets;
 
@@ -13,6 +14,7 @@ pub use calls::Proof;
 pub use calls::describe;
 pub use complaint::Complaint;
 pub use complaint::Severity;
+pub use early::can_ask_early;
 pub use program::RESERVATION;
 pub use program::find;
 pub use program::missing_agents;

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster_rt::config::Options;
+use fence_agent::Course;
 use fence_agent::Delay;
 use fence_agent::Metadata;
 use fence_agent::Method;
+use fenced_core::Success;
 
 use super::*;
 
@@ -30,9 +32,9 @@ fn method(name: &str, agent: &str) -> Method {
 }
 
 /// The course of a run without a delay, with nothing known of agents.
-fn at_once(methods: &[Method]) -> (Duration, Course) {
+fn at_once(methods: &[Method]) -> (Duration, Vec<Level>) {
     let course = Course::new(Purpose::Victim, methods, &BTreeMap::new());
-    (Duration::ZERO, course)
+    (Duration::ZERO, course.levels)
 }
 
 async fn run(purpose: Purpose, methods: &[Method], probe: &Probe) -> Result<Done, String> {
@@ -40,8 +42,22 @@ async fn run(purpose: Purpose, methods: &[Method], probe: &Probe) -> Result<Done
                </resource-agent>";
     let known = BTreeMap::from([("echo".to_owned(), Metadata::parse(san).unwrap())]);
     let course = Course::new(purpose, methods, &known);
-    let (reports, _) = mpsc::channel(1);
-    fence("n2", &course, probe, None, &reports, async |_| Ok(())).await
+    let mut agents = Agents::new(probe.cmand.clone(), Path::new("/s"));
+    agents.fence(
+        purpose,
+        (probe.node, None),
+        "n2".into(),
+        1,
+        (Duration::ZERO, course.levels),
+    );
+    loop {
+        let report = agents.next().await.unwrap();
+        if let Report::Begin { permit, .. } = report {
+            permit.give(Instant::now());
+        } else if let Report::Ended { result, .. } = report {
+            return result;
+        }
+    }
 }
 
 fn done(name: &str, method: u32) -> Done {
@@ -191,11 +207,10 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
                 assert_eq!((node, run, result), (NodeId(3), 2, Ok(done("m", 0))));
                 break;
             }
+            Report::Input(_) => {}
             Report::Device { .. }
             | Report::Restored { .. }
-            | Report::Refuted { .. }
-            | Report::Power(_)
-            | Report::Plug(_)
+            | Report::Status { .. }
             | Report::Planned { .. }
             | Report::Storage(..)
             | Report::Probed { .. }
@@ -215,10 +230,13 @@ async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
     let methods = vec![method("m", "true")];
     let victim = (NodeId(2), None);
     agents.fence(Purpose::Victim, victim, "n2".into(), 1, at_once(&methods));
-    let mut next = async || match agents.next().await {
-        Some(Report::Begin { permit, .. }) => Ok(permit),
-        Some(Report::Ended { result, .. }) => Err(result),
-        other => panic!("{other:?}"),
+    let mut next = async || loop {
+        match agents.next().await {
+            Some(Report::Begin { permit, .. }) => break Ok(permit),
+            Some(Report::Ended { result, .. }) => break Err(result),
+            Some(Report::Input(_)) => {}
+            other => panic!("{other:?}"),
+        }
     };
     // It was stopped for long between the word and the start.
     let old = Instant::now()

@@ -11,11 +11,13 @@ use cmand_client::Ended;
 use cmand_client::Kept;
 use cmand_client::Request;
 use fence_agent::Course;
+use fence_agent::Level;
 use fence_agent::Purpose;
 use fenced_core::Effect;
 use fenced_core::NodeId;
 use fenced_core::node::Input;
 use fenced_core::node::Output;
+use fenced_core::plugs;
 
 use super::Daemon;
 use super::DaemonError;
@@ -25,13 +27,6 @@ use crate::monitor;
 use crate::monitor::Monitor;
 use crate::replies;
 use crate::report;
-
-pub(super) const REFUTED: &str = "skipped, because the node has kept running after this method \
-                                  reported success; correct its plug, or run `fence_tool fence` \
-                                  to try it again";
-
-pub(super) const WRONG_PLUG: &str = "skipped, because it has reported off while the node was \
-                                     running; correct its plug or its host";
 
 impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
@@ -120,11 +115,23 @@ impl Daemon {
                 self.power_on
                     .execute(output, &self.settings, self.agents.sender())
             }
-            Output::CheckPlug(check) => {
-                let reports = self.agents.sender().clone();
-                monitor::check_plug(check, plan, &self.agents.cmand, reports);
+            Output::Plug(output) => {
+                if let plugs::Output::ReportOff(node) = output {
+                    tracing::info!(%node, name = self.name(node), "the fence device reports off");
+                }
+                monitor::execute(
+                    output,
+                    plan,
+                    &self.agents.cmand,
+                    self.agents.sender().clone(),
+                );
             }
-            Output::EndWindow => self.agents.end_maintenance(),
+            Output::EndWindow => {
+                let nodes = Vec::new();
+                self.agents
+                    .cmand
+                    .tell(Request::Maintenance { nodes, seconds: 0 });
+            }
             Output::CancelUnfencing => self.unfencing.cancel(),
             Output::Save(state) => self.state_file.keep(state),
             Output::SaveTie(start) => self.tie_mark.keep(start),
@@ -188,18 +195,19 @@ impl Daemon {
         None
     }
 
-    /// A node's methods, without those that have said "off" while it ran. A watchdog is always
-    /// used, because it cannot reset another machine.
+    /// A node's methods as the next operation would try them.
     pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId) -> Course {
         let mut course = self.settings.plan.course(purpose, node);
-        for level in &mut course.levels {
-            if level.watchdog.is_none() && self.node.domain().is_refuted(node, level.index) {
-                level.end = Err(REFUTED);
-            }
-            let mut wrong = self.node.wrong_plugs();
-            if wrong.any(|wrong| wrong.node == node && wrong.method == level.name) {
-                level.end = Err(WRONG_PLUG);
-            }
+        let mut methods = Vec::from_iter(course.levels.iter().map(Level::for_core));
+        self.node.arrange(self.now(), node, &mut methods);
+        let levels = &mut course.levels;
+        levels.sort_by_key(|level| {
+            methods
+                .iter()
+                .position(|method| method.index == level.index)
+        });
+        for (level, method) in levels.iter_mut().zip(methods) {
+            level.end = method.end;
         }
         course
     }
@@ -223,7 +231,7 @@ impl Daemon {
         };
         let (name, boot_id) = (self.name(node).to_owned(), self.node.domain().boot_of(node));
         self.agents
-            .fence(purpose, (node, boot_id), name, run, (delay, course));
+            .fence(purpose, (node, boot_id), name, run, (delay, course.levels));
     }
 
     fn start_agent(&mut self, node: NodeId, run: u64) {

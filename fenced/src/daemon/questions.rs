@@ -18,12 +18,12 @@ use fenced_client::Why;
 use fenced_client::WrongPlug;
 use fenced_core::NodeId;
 use fenced_core::domain::commands::Undelivered;
+use fenced_core::node::REFUTED;
+use fenced_core::node::WRONG_PLUG;
 use fenced_core::past::Entry;
 use watchdog_core::Terms;
 
 use super::Daemon;
-use super::outputs::REFUTED;
-use super::outputs::WRONG_PLUG;
 use crate::queries::QUERY_LIMIT;
 use crate::report;
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use cluster_rt::server::ClientId;
+use fence_agent::Outcome;
 use fence_agent::Purpose;
 use fenced_client::Answer;
 use fenced_client::Device;
@@ -14,12 +15,11 @@ use fenced_client::Reply;
 use fenced_core::NodeId;
 use fenced_core::node::Input;
 use fenced_core::plugs;
-use fenced_core::plugs::Reading;
 use fenced_core::power::Switch;
+use fenced_core::sequence::Done;
 
 use super::Daemon;
 use super::DaemonError;
-use crate::agent::Done;
 use crate::agent::Report;
 use crate::events;
 use crate::queries::QUERY_LIMIT;
@@ -34,40 +34,55 @@ impl Daemon {
         &mut self,
         report: Report,
     ) -> Result<Option<Input>, DaemonError> {
-        for switch in self.said_off(&report) {
-            self.feed(Some(Input::Plug(plugs::Input::SaidOff(switch))))
-                .await?;
+        for input in self.checks_in(&report) {
+            self.feed(Some(Input::Plug(input))).await?;
         }
         Ok(self.input_of(report))
     }
 
-    /// The methods with a device that says "off" in this report.
-    fn said_off(&self, report: &Report) -> Vec<Switch> {
-        let mut off: Vec<(NodeId, &str)> = Vec::new();
-        if let Report::Device {
-            device, off: nodes, ..
+    /// What a report says about the status of power methods.
+    fn checks_in(&self, report: &Report) -> Vec<plugs::Input> {
+        let mut checks = Vec::new();
+        let mut add = |node: NodeId, device: &str, outcome: &Outcome, took_ms: u64| {
+            for (method, calls) in self.settings.plan.supplies(node) {
+                if calls.iter().any(|call| call.device == device) {
+                    let switch = Switch {
+                        node,
+                        method: method.to_owned(),
+                    };
+                    checks.push(plugs::Input::Checked {
+                        switch,
+                        outcome: outcome.clone(),
+                        took_ms,
+                    });
+                }
+            }
+        };
+        if let Report::Status {
+            node,
+            device,
+            outcome,
+            took_ms,
         } = report
         {
-            off.extend(nodes.iter().map(|node| (*node, device.as_str())));
+            add(*node, device, outcome, *took_ms);
         } else if let Report::Tested {
             node,
             result: Ok(tests),
             ..
         } = report
         {
-            let tests = tests.iter().filter(|test| test.answer == Answer::Off);
-            off.extend(tests.map(|test| (*node, test.device.as_str())));
-        }
-        let mut switches = Vec::new();
-        for (node, device) in off {
-            for (method, calls) in self.settings.plan.supplies(node) {
-                if calls.iter().any(|call| call.device == device) {
-                    let method = method.to_owned();
-                    switches.push(Switch { node, method });
-                }
+            for test in tests {
+                let outcome = match test.answer {
+                    Answer::On => Outcome::Success,
+                    Answer::Off => Outcome::Off,
+                    Answer::Failed => Outcome::Failure(test.failure.clone()),
+                    Answer::Answers | Answer::NotAsked => continue,
+                };
+                add(*node, &test.device, &outcome, test.took_ms);
             }
         }
-        switches
+        checks
     }
 
     fn input_of(&mut self, report: Report) -> Option<Input> {
@@ -99,12 +114,11 @@ impl Daemon {
                 return Some(Input::Unfenced(attempt, result.is_ok()));
             }
             Report::Storage(node, request) => return self.handle_storage_request(node, request),
-            Report::Refuted(node, method) => return Some(Input::Refuted(node, method)),
-            Report::Power(input) => return Some(Input::Power(input)),
-            Report::Plug(input) => {
+            Report::Input(input) => {
                 self.log_plug(&input);
-                return Some(Input::Plug(input));
+                return Some(input);
             }
+            Report::Status { .. } => {}
             Report::Restored(number, result) => return Some(Input::Restored(number, result)),
             Report::Probed {
                 number,
@@ -124,7 +138,6 @@ impl Daemon {
                 device,
                 at,
                 failures,
-                ..
             } => {
                 let changed = self.devices.record(&device, at, failures)?;
                 self.publish_device(&changed);
@@ -154,21 +167,21 @@ impl Daemon {
         None
     }
 
-    fn log_plug(&self, input: &plugs::Input) {
-        let plugs::Input::Checked(switch, reading) = input else {
-            return;
-        };
-        let (node, name, method) = (switch.node, self.name(switch.node), &switch.method);
-        let was_wrong = self.node.wrong_plugs().any(|wrong| wrong == switch);
-        match reading {
-            Reading::OffButRunning if !was_wrong => tracing::error!(
-                %node, name, method,
+    fn log_plug(&self, input: &Input) {
+        let is_wrong = |switch: &Switch| self.node.wrong_plugs().any(|wrong| wrong == switch);
+        if let Input::Plug(plugs::Input::Probed(switch @ Switch { node, method }, true)) = input
+            && !is_wrong(switch)
+        {
+            tracing::error!(
+                %node, name = self.name(*node), method,
                 "the method reports off, but the node runs; it is not used until it reports on"
-            ),
-            Reading::On if was_wrong => {
-                tracing::info!(%node, name, method, "the method is used again")
-            }
-            Reading::OffButRunning | Reading::On | Reading::Unknown => {}
+            );
+        } else if let Input::Plug(plugs::Input::Read(switch @ Switch { node, method }, outcomes)) =
+            input
+            && is_wrong(switch)
+            && outcomes.contains(&Outcome::Success)
+        {
+            tracing::info!(%node, name = self.name(*node), method, "the method is used again");
         }
     }
 

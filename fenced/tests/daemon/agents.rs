@@ -60,7 +60,7 @@ async fn a_node_with_two_feeds_is_off_in_both_before_one_is_on_again() {
     let planned = plan.methods[0].steps.iter();
     let planned = planned.map(|step| format!("{} {}\n", step.action, step.device));
     assert_eq!(planned.collect::<String>(), log, "as it was said before");
-    assert_eq!(log, "off d\noff e\nstatus d\nstatus e\non d\non e\n");
+    assert_eq!(log, "off d\noff e\nstatus e\nstatus d\non d\non e\n");
 }
 
 #[tokio::test]

@@ -24,9 +24,10 @@ use crate::lab::LIMIT;
 use crate::lab::member;
 use crate::lab::view;
 
-/// The daemons' messages about runs, debts, storage and saved state: delivered, and of no interest to
-/// tests of other things.
-const HOUSEKEEPING: [&str; 6] = [
+/// The daemons' messages about runs, debts, storage and saved state: delivered, and of no interest
+/// to tests of other things.
+const HOUSEKEEPING: [&str; 7] = [
+    r#""message":{"suspects""#,
     r#""message":{"begin""#,
     r#""message":{"end""#,
     r#""message":{"knows""#,
@@ -227,7 +228,8 @@ impl Played {
         let nobody_ended = matches!(&request, Request::WatchEnded { ended } if ended.is_empty());
         let nobody_kept = matches!(&request, Request::KeepOut { nodes } if nodes.is_empty());
         let is_of_victims = matches!(&request, Request::KeepListed { .. });
-        if nobody_ended || nobody_kept || is_of_victims {
+        let is_evidence = matches!(&request, Request::WatchLate | Request::ReportedOff { .. });
+        if nobody_ended || nobody_kept || is_of_victims || is_evidence {
             return;
         }
         if matches!(request, Request::GroupJoin { .. }) {

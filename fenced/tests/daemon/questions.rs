@@ -122,18 +122,6 @@ async fn a_test_asks_for_the_state_and_never_gives_an_order() {
 }
 
 #[tokio::test]
-async fn a_status_has_only_half_of_a_timeout_that_it_shares_with_off() {
-    let dir = place();
-    crate::lab::reconfigure(&dir, "timeout_s = 20", "timeout_s = 2");
-    knowing(&dir, "off on reboot status", "sleep 600");
-    let lab = Lab::begin(&dir).await;
-    let Reply::Test(tested) = lab.answer(Request::Test { node: N2 }).await else {
-        panic!("another answer")
-    };
-    assert!(tested[0].failure.contains("after 1 s"), "{tested:?}");
-}
-
-#[tokio::test]
 async fn a_test_gives_way_to_fencing() {
     let dir = place();
     knowing(&dir, "off on reboot status", "sleep 600");
@@ -157,6 +145,10 @@ async fn an_operators_test_is_the_last_check_of_a_device() {
     let lab = Lab::begin(&dir).await;
     for works in [false, true] {
         test(&lab).await;
+        lab.answer(Request::Test {
+            node: fenced_core::NodeId(3),
+        })
+        .await;
         let Reply::Status(status) = lab.answer(Request::Status).await else {
             panic!("another answer")
         };

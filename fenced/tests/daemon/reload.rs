@@ -156,6 +156,8 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
         preferred: None,
         is_agreed: None,
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     })));
     reconfigure(&dir, "\"d\"", "\"other\"");
     lab.cmand.say(Event::Config { version: 1 });

@@ -133,6 +133,8 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         preferred: None,
         is_agreed: None,
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     };
     lab.cmand.say(Event::Quorum {
         quorate: false,
@@ -216,6 +218,8 @@ async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_again() {
         preferred: None,
         is_agreed: None,
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     }));
     let mut marks = Vec::new();
     for number in [7, 8] {
@@ -249,6 +253,8 @@ async fn a_daemons_request_does_not_fence_the_peer_of_a_tie_out_of_turn() {
         preferred: None,
         is_agreed: Some(true),
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     })));
     lab.until_logged("tie: the other node").await;
     let reason = "its dlm_controld failed".to_owned();

@@ -120,7 +120,7 @@ impl Rack {
         node.wait_for_sh(&answers, 2 * STEP_LIMIT).await?;
         let wrong_plug = format!(
             "echo off >/lab/outlet.state; {answers} 2>&1 | grep 'but n3 is running' &&
-             echo on >/lab/outlet.state"
+             echo on >/lab/outlet.state && {answers}"
         );
         node.sh(&wrong_plug).await?.ok()?;
         Ok(Self { lab, server })

@@ -146,6 +146,7 @@ impl Change {
             | Message::Open { .. }
             | Message::Uses { .. }
             | Message::Owes { .. }
+            | Message::Suspects { .. }
             | Message::Knows { .. } => return None,
         })
     }

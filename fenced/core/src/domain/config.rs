@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use group_transfer::Limits;
 
 use crate::NodeId;
+use crate::plugs::Readable;
+use crate::power::Switch;
+use crate::turns::RETRY_DELAY_MS;
 use crate::turns::TieTimes;
 
 /// The most that a joiner keeps while the state is on its way: more changes than hundreds of nodes
@@ -17,6 +20,9 @@ pub const LIMITS: Limits = Limits {
     parts: 64,
     snapshot_bytes: 1 << 20,
 };
+
+/// The daemon's [`Config::retry_ms_max`].
+pub const RETRY_MS_MAX: u64 = 30_000;
 
 /// Settings of the domain.
 #[derive(Debug, Clone)]
@@ -38,6 +44,10 @@ pub struct Config {
     /// The devices that fence each node, by numbers. Against two nodes that share one agents run
     /// one after the other: many devices serve one login at a time.
     pub devices: BTreeMap<NodeId, BTreeSet<u32>>,
+    /// The power methods that can be asked for a node's status.
+    pub readable: BTreeMap<Switch, Readable>,
+    /// The longest time from one failing attempt against a node to the next, milliseconds.
+    pub retry_ms_max: u64,
     /// A node is silent for this long before cmand tells of a tie, milliseconds.
     pub detection_ms: u64,
     /// In a tie with one of these, unless cmand prefers a node, wait longer: it goes first, and
@@ -58,6 +68,18 @@ impl Config {
     pub(super) fn share_a_device(&self, one: NodeId, other: NodeId) -> bool {
         let both = self.devices.get(&one).zip(self.devices.get(&other));
         both.is_some_and(|(ours, theirs)| !ours.is_disjoint(theirs))
+    }
+
+    /// The time from the start of an attempt to that of the next, after this many failures.
+    ///
+    /// A wrong password fails at once, and a device locks an account after a few failed logins in
+    /// a minute. An agent that times out has used the time up, so a silent device costs no more.
+    pub(super) fn backoff_ms(&self, failures: u32) -> u64 {
+        match failures {
+            0 | 1 => 0,
+            2 => self.retry_ms_max.min(4 * RETRY_DELAY_MS),
+            _ => self.retry_ms_max,
+        }
     }
 
     /// Whether startup fencing skips this node.

@@ -8,7 +8,8 @@
 //! that do so at once, the total order picks one.
 //!
 //! A failure may be the fault of the node that ran the operation, for example if it has lost its
-//! paths to the storage. So each other daemon then gets one attempt without a wait.
+//! paths to the storage. So the daemons then take turns, without waiting for the master. Repeated
+//! failures slow all of them down ([`Config::backoff_ms`]).
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -72,11 +73,30 @@ struct Target {
     running: Option<Running>,
     /// The end of the pause after a failure.
     retry_at: Instant,
-    /// The daemons whose operations against it have failed.
+    /// The daemons whose operations against it have failed in this round.
     failed: BTreeSet<NodeId>,
+    /// How many operations of any daemon have failed since the last push or operator's request.
+    failures: u32,
+    /// When an agent of any daemon was last announced.
+    announced_at: Option<Instant>,
 }
 
 impl Target {
+    /// The earliest start of this daemon's next operation after a failure.
+    fn backoff_end(&self, group: &Membership) -> Instant {
+        let config = &group.config;
+        let backoff_ms = config.backoff_ms(self.failures);
+        let Some(announced_at) = self.announced_at.filter(|_| backoff_ms > 0) else {
+            return self.retry_at;
+        };
+        // The daemons that have not tried yet go first.
+        let yield_ms = RETRY_DELAY_MS * u64::from(self.failed.contains(&config.node));
+        // A daemon that does not back off must not keep this one from trying.
+        let round_ms = (backoff_ms + RETRY_DELAY_MS) * group.daemons().len() as u64;
+        let end = announced_at.after(backoff_ms + yield_ms);
+        end.clamp(self.retry_at, self.retry_at.after(round_ms))
+    }
+
     /// How many daemons go before this one; `None` if it is not in the line of succession.
     fn rank(&self, group: &Membership) -> Option<u64> {
         let own = group.config.node;
@@ -139,7 +159,20 @@ impl Operations {
                 running: None,
                 retry_at: now,
                 failed: BTreeSet::new(),
+                failures: 0,
+                announced_at: None,
             });
+    }
+
+    /// Ends the back-off of the selected victims, because their cause of failure may be repaired.
+    pub(super) fn forget_failures(&mut self, is_selected: impl Fn(NodeId) -> bool) {
+        for (_, target) in self
+            .targets
+            .iter_mut()
+            .filter(|(node, _)| is_selected(**node))
+        {
+            target.failures = 0;
+        }
     }
 
     pub(super) fn remove(&mut self, node: NodeId) {
@@ -167,7 +200,10 @@ impl Operations {
         let target = self.targets.get(&node).filter(|_| group.may_fence())?;
         Some(match group.replica().claims().get(&node) {
             Some(claim) => (Wait::Fencing, claim.until),
-            None => (Wait::Delay, target.effort.not_before.max(target.retry_at)),
+            None => (
+                Wait::Delay,
+                target.effort.not_before.max(target.backoff_end(group)),
+            ),
         })
     }
 
@@ -185,7 +221,7 @@ impl Operations {
                 due = due.max(claim.until);
             }
             due = due.after(config.deputy_ms.saturating_mul(target.rank(group)?));
-            Some((node, due.max(target.retry_at)))
+            Some((node, due.max(target.backoff_end(group))))
         })
     }
 
@@ -199,7 +235,8 @@ impl Operations {
     /// attempt. One whose attempts keep failing leaves the device free in between.
     pub(super) fn needs_device_of(&self, group: &Membership, node: NodeId) -> bool {
         self.targets.iter().any(|(&other, target)| {
-            let awaits_attempt = group.is_quorate && target.failed.is_empty();
+            let awaits_attempt =
+                group.is_quorate && target.failed.is_empty() && target.failures == 0;
             other != node
                 && other != group.config.node
                 && group.config.share_a_device(node, other)
@@ -329,13 +366,20 @@ impl Operations {
     /// Handles an announcement that the domain has accepted.
     pub(super) fn note_claimed(
         &mut self,
+        now: Instant,
         group: &Membership,
         node: NodeId,
         run: RunId,
         step: String,
         fx: &mut Vec<Effect>,
     ) {
-        if let Some(Target { effort, .. }) = self.targets.get_mut(&node) {
+        if let Some(Target {
+            effort,
+            announced_at,
+            ..
+        }) = self.targets.get_mut(&node)
+        {
+            *announced_at = Some(now);
             let step = effort::cut(step);
             (effort.by, effort.doing) = (Some(run.by), step.clone());
             fx.push(Effect::Announced { node, run, step });
@@ -354,13 +398,24 @@ impl Operations {
 
     pub(super) fn note_failed(
         &mut self,
+        group: &Membership,
         node: NodeId,
         run: RunId,
         error: String,
         fx: &mut Vec<Effect>,
     ) {
-        if let Some(Target { effort, failed, .. }) = self.targets.get_mut(&node) {
+        if let Some(Target {
+            effort,
+            failed,
+            failures,
+            ..
+        }) = self.targets.get_mut(&node)
+        {
+            *failures = failures.saturating_add(1);
             failed.insert(run.by);
+            if group.succession().all(|daemon| failed.contains(&daemon)) {
+                failed.clear();
+            }
             let error = effort::cut(error);
             (effort.by, effort.failure) = (Some(run.by), error.clone());
             fx.push(Effect::Failed { node, run, error });

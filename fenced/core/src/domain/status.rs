@@ -227,6 +227,21 @@ impl Domain {
         Some(self.group.member(node)?.boot)
     }
 
+    /// Whether this is the lowest member apart from that node, and so proposes a view without it.
+    pub(crate) fn is_first_other_member(&self, node: NodeId) -> bool {
+        self.cluster_members().find(|member| *member != node) == Some(self.group.config.node)
+    }
+
+    /// Whether agents may be switching the node, so that a question would compete with them.
+    pub(crate) fn has_begun_fencing(&self, node: NodeId) -> bool {
+        self.victim(node).is_some() || self.race.has_attempted(node)
+    }
+
+    /// Whether this node's attempt in a tie is out of turn, because a device has said "off".
+    pub(crate) fn is_out_of_turn(&self, node: NodeId) -> bool {
+        self.race.is_out_of_turn(node)
+    }
+
     pub(crate) fn is_quorate(&self) -> bool {
         self.group.is_quorate
     }

@@ -67,6 +67,7 @@ struct Bus {
     clean_start: bool,
     /// By default 0, so that a test need not start a daemon on every member.
     recall_ms: u64,
+    retry_ms_max: u64,
     undefined: BTreeSet<NodeId>,
     /// By default one for all.
     devices: BTreeMap<NodeId, BTreeSet<u32>>,
@@ -108,6 +109,7 @@ impl Bus {
             nodes: 3,
             clean_start: true,
             recall_ms: 0,
+            retry_ms_max: 0,
             undefined: BTreeSet::new(),
             devices: (1..=100)
                 .map(|id| (NodeId(id), BTreeSet::from([0])))
@@ -156,6 +158,8 @@ impl Bus {
                 ..TieTimes::default()
             },
             deputy_ms: 30_000,
+            readable: BTreeMap::new(),
+            retry_ms_max: self.retry_ms_max,
             recall_ms: self.recall_ms,
             limits: self.limits,
         }
@@ -385,4 +389,9 @@ fn accuse(node: u32) -> Message {
         reason: "\u{1}".repeat(REASON_LIMIT),
         request: 0,
     }
+}
+
+/// The daemon of n1 in a cluster of three.
+pub(crate) fn lowest_of_three() -> Domain {
+    Bus::three().domains.remove(&N1).unwrap()
 }

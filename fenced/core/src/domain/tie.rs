@@ -4,9 +4,16 @@
 //! cmand reports the tie and gets the result; the next view passes it to the whole domain. The
 //! nodes take [`turns`](crate::turns), and the preferred one begins.
 //!
+//! There is no race with a dead peer. If its cmand has exited, it starts no attempt, so turns are
+//! not needed. If a device says that it is off, one attempt with that method is made out of turn:
+//! an "off" for an outlet that is off cuts nobody.
+//!
 //! A node that was never in a view starts nothing by itself, because it may be the one that is
 //! partitioned. It bootstraps alone if an operator fences or acknowledges its peer.
 
+use std::collections::BTreeSet;
+
+use super::config::Config;
 use super::effect::Effect;
 use super::membership::Membership;
 use super::operations::Operations;
@@ -29,7 +36,12 @@ struct Open {
     tie: Tie,
     stage: Stage,
     attempts: u32,
-    /// None if this node never was in a view: the two nodes share no starting point then.
+    /// When the last attempt began.
+    attempted_at: Instant,
+    /// The number of the attempt that an "off" has allowed out of turn.
+    early_attempt: Option<u32>,
+    /// None if the peer has exited, or if this node never was in a view: the two nodes share no
+    /// starting point then.
     turns: Option<Turns>,
 }
 
@@ -39,7 +51,7 @@ enum Stage {
     Idle,
     /// Until this time, or for the next turn if that one is missed.
     Waiting(Instant),
-    /// An operator asked for an attempt at this time, which needs no turn.
+    /// An attempt is due at this time, and needs no turn.
     Ordered(Instant),
     /// An agent runs here.
     Running { run: u64 },
@@ -75,6 +87,8 @@ pub(super) struct Race {
     /// The start of the tie. Until cmand reports one, this is the previous daemon's.
     pub(super) start: Option<TieStart>,
     ended: Option<Ended>,
+    /// The nodes whose devices have said "off".
+    pub(super) off: BTreeSet<NodeId>,
 }
 
 impl Race {
@@ -99,6 +113,32 @@ impl Race {
             .is_some_and(|open| open.stage == Stage::Running { run })
     }
 
+    pub(super) fn has_attempted(&self, node: NodeId) -> bool {
+        self.open
+            .is_some_and(|open| open.tie.node == node && open.attempts > 0)
+    }
+
+    pub(super) fn is_out_of_turn(&self, node: NodeId) -> bool {
+        self.open.is_some_and(|open| {
+            open.tie.node == node
+                && matches!(open.stage, Stage::Running { .. })
+                && open.early_attempt == Some(open.attempts)
+        })
+    }
+
+    /// Allows one attempt out of turn, if the peer is off.
+    pub(super) fn hasten(&mut self, now: Instant, config: &Config) {
+        let early = now.after(config.post_fail_delay_ms);
+        if let Some(open) = &mut self.open
+            && self.off.contains(&open.tie.node)
+            && open.early_attempt.is_none()
+            && matches!(open.stage, Stage::Waiting(due) if early < due)
+        {
+            open.stage = Stage::Ordered(early);
+            open.early_attempt = Some(open.attempts + 1);
+        }
+    }
+
     /// Handles cmand's report. `start` is used unless the tie began earlier.
     pub(super) fn set(
         &mut self,
@@ -115,6 +155,7 @@ impl Race {
         }
         self.cancel(fx);
         self.open = self.start.map(|start| Open::new(now, group, start));
+        self.hasten(now, &group.config);
         fx.push(Effect::Changed);
         let Some(tie @ Tie { node, .. }) = tie else {
             return;
@@ -125,7 +166,7 @@ impl Race {
             fx.push(Effect::TieOpened { node, delay_ms });
         }
         // The peer may have been fenced as a victim. A member has been unreachable for a detection
-        // time, so it has not answered since. A tie with another node begins when that answers.
+        // time, or since a device has said "off". A tie with another node begins when that answers.
         if let Some(ended) = self.ended.take()
             && (ended.node, Some(ended.boot_id)) == (node, tie.boot_id)
             && now.since(ended.at) < group.config.detection_ms
@@ -248,6 +289,7 @@ impl Race {
         let (node, run) = (open.tie.node, operations.next_number());
         open.stage = Stage::Running { run };
         open.attempts = open.attempts.saturating_add(1);
+        open.attempted_at = now;
         fx.push(Effect::fence(node, run, open.attempts, true));
         fx.push(Effect::Changed);
     }
@@ -262,8 +304,11 @@ impl Race {
         fx: &mut Vec<Effect>,
     ) {
         if let Some(open) = &mut self.open {
-            let retry = open.turns.map(|turns| turns.retry(now));
-            open.stage = Stage::Waiting(retry.unwrap_or(now.after(RETRY_DELAY_MS)));
+            let backoff_end = open
+                .attempted_at
+                .after(group.config.backoff_ms(open.attempts));
+            let due = backoff_end.max(now.after(RETRY_DELAY_MS));
+            open.stage = Stage::Waiting(open.turns.map_or(due, |turns| turns.retry(now, due)));
         }
         fx.push(Effect::Changed);
         // A peer that has only lost its storage could fence this node, and continue too.
@@ -284,7 +329,7 @@ impl Open {
         };
         let start = Instant(at_ms).after(config.post_fail_delay_ms);
         let (times, detection_ms) = (&config.tie, config.detection_ms);
-        let turns = (tie.view > 0).then(|| match tie.is_agreed {
+        let turns = (tie.view > 0 && !tie.has_exited).then(|| match tie.is_agreed {
             Some(_) => times.shared_turns(
                 start,
                 pair,
@@ -300,10 +345,17 @@ impl Open {
             let resumed = by_window.max(by_disagreement).map(|at| turns.resume(at));
             turns.next(resumed.unwrap_or(now).max(now))
         };
+        let stage = match turns {
+            Some(turns) => Stage::Waiting(first(turns)),
+            None if tie.view > 0 => Stage::Waiting(now.after(config.post_fail_delay_ms)),
+            None => Stage::Idle,
+        };
         Self {
             tie,
-            stage: turns.map(first).map_or(Stage::Idle, Stage::Waiting),
+            stage,
             attempts: 0,
+            attempted_at: now,
+            early_attempt: None,
             turns,
         }
     }

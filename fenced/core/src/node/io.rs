@@ -123,7 +123,7 @@ pub enum Input {
     Storage(storage_core::Input),
     /// The progress of an agent that switches power.
     Power(power::Input),
-    /// What a power method says about a node.
+    /// What a power method says about a node, or a reason to ask it.
     Plug(plugs::Input),
 }
 
@@ -256,6 +256,6 @@ pub enum Output {
     Storage(storage_core::Output),
     /// An action that switches a fenced node on again.
     Power(power::Output),
-    /// Start this check: [`plugs::Input::Checked`].
-    CheckPlug(plugs::Check),
+    /// A question about a node's power, or its result.
+    Plug(plugs::Output),
 }

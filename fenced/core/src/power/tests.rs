@@ -63,7 +63,10 @@ impl Lab {
     fn finish(&mut self, result: Result<(), &str>) -> bool {
         assert_eq!(self.jobs.len(), 1);
         let job = self.jobs.remove(0);
-        self.feed(Input::Ended(job.number, result.map_err(str::to_owned)));
+        self.feed(match result {
+            Err(text) if job.only_reads => Input::StillOff(job.number, text.to_owned()),
+            result => Input::Ended(job.number, result.map_err(str::to_owned)),
+        });
         job.only_reads
     }
 }
@@ -300,4 +303,23 @@ fn debts_are_announced_for_each_off_for_each_new_daemon_and_when_they_are_paid()
     lab.finish(Ok(()));
     let paid = crate::wire::Message::Owes { debts: Vec::new() };
     assert_eq!(sureties.poll(&lab.debts), Some(paid));
+}
+
+#[test]
+fn a_device_that_rejects_the_login_is_read_rarely_until_its_node_runs() {
+    let mut lab = Lab::switching_off();
+    lab.debts.note_acknowledged(switch().node);
+    lab.activity.is_being_fenced = false;
+    lab.advance(0);
+    let job = lab.jobs.remove(0);
+    lab.feed(Input::Ended(job.number, Err("wrong password".into())));
+    assert_eq!(
+        lab.debts.next_timeout(|_| lab.activity),
+        Some(Instant(FAILED_READ_MS))
+    );
+    lab.activity.is_running = true;
+    assert_eq!(
+        lab.debts.next_timeout(|_| lab.activity),
+        Some(Instant(RETRY_MS))
+    );
 }

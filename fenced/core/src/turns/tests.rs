@@ -27,7 +27,9 @@ fn starts(times: &TieTimes, own: NodeId, detection_ms: u64, fails_ms: u64) -> Ve
     let yields = own == N2;
     let other = if yields { N1 } else { N2 };
     let turns = times.turns(Instant(0), Pair { own, other, yields }, detection_ms);
-    let retry = |last: &Instant| Some(turns.retry(last.after(fails_ms)));
+    let retry = |last: &Instant| {
+        Some(turns.retry(last.after(fails_ms), last.after(fails_ms + RETRY_DELAY_MS)))
+    };
     let all = std::iter::successors(Some(turns.next(Instant(0))), retry);
     all.map(|at| at.0).take(200).collect()
 }
@@ -133,7 +135,7 @@ fn later_rounds_stay_apart_whatever_each_node_believes() {
             let turns =
                 times(head_start_ms, against).shared_turns(Instant(0), pair, own == N2, 1_000);
             let all = std::iter::successors(Some(turns.resume(turns.second_round())), |it| {
-                Some(turns.retry(*it))
+                Some(turns.retry(*it, it.after(RETRY_DELAY_MS)))
             });
             Vec::from_iter(all.map(|at| at.0).take(200))
         });

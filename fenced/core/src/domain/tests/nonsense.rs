@@ -139,6 +139,8 @@ impl Dice {
             preferred: None,
             is_agreed: None,
             postponed_ms: 0,
+            early_ms: 0,
+            has_exited: false,
         };
         (self.below(2) == 0).then_some(tie)
     }

@@ -263,3 +263,35 @@ fn all_members_report_the_same_steps_and_failures() {
     assert_eq!(bus.progress[&N4], expected);
     assert_eq!(bus.progress[&N1], expected[1..], "joined during the step");
 }
+
+#[test]
+fn a_wrong_password_costs_two_logins_a_minute_and_every_daemon_gets_its_turn() {
+    let mut bus = Bus::new();
+    (bus.nodes, bus.retry_ms_max) = (5, RETRY_MS_MAX);
+    bus.cluster_join(&[1, 2, 3, 4, 5]);
+    (1..=5).for_each(|node| bus.daemon_join(node));
+    bus.run();
+    bus.kill(5);
+    let (victim, mut logins) = (NodeId(5), Vec::new());
+    let mut second = |bus: &mut Bus| {
+        for (by, _) in std::mem::take(&mut bus.fenced) {
+            let run = bus.runs[&(by, victim)];
+            bus.one(by, |domain, now, fx| {
+                domain.handle_begin(now, victim, run, (45_000, String::new()), fx)
+            });
+        }
+        bus.run();
+        for (by, _) in std::mem::take(&mut bus.begun) {
+            logins.push((bus.now.0 / 1000, by.0));
+            bus.agent(by, victim, false);
+        }
+        bus.run();
+        bus.advance(1000);
+    };
+    (0..200).for_each(|_| second(&mut bus));
+    bus.pending.push_back((N1, accuse(5)));
+    (0..2).for_each(|_| second(&mut bus));
+    let (times, daemons): (Vec<u64>, Vec<u32>) = logins.into_iter().unzip();
+    assert_eq!(times, [0, 1, 13, 43, 73, 103, 133, 163, 193, 201]);
+    assert_eq!(daemons[..8], [1, 2, 3, 4, 1, 2, 3, 4]);
+}

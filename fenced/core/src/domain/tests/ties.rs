@@ -30,6 +30,8 @@ pub(super) fn tie_with(bus: &Bus, node: NodeId) -> Tie {
         preferred: None,
         is_agreed: None,
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     }
 }
 
@@ -319,6 +321,8 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
         preferred: None,
         is_agreed: None,
         postponed_ms: 0,
+        early_ms: 0,
+        has_exited: false,
     };
     let begin = || {
         let mut bus = Bus::new();
@@ -459,4 +463,35 @@ fn a_tie_is_reported_once_with_the_delay_until_the_first_turn() {
         tell(&mut bus, own, tie);
         assert_eq!(bus.progress[&own], [Effect::TieOpened { node, delay_ms }]);
     }
+}
+
+#[test]
+fn nobody_waits_for_a_turn_against_a_peer_whose_cmand_has_exited() {
+    let mut bus = two();
+    let tie = Tie {
+        has_exited: true,
+        ..tie_with(&bus, N1)
+    };
+    tell(&mut bus, N2, Some(tie));
+    assert_eq!(bus.fenced, [(N2, N1)]);
+    bus.agent(N2, N1, false);
+    bus.advance(RETRY_DELAY_MS);
+    assert_eq!(bus.fenced.len(), 2);
+}
+
+#[test]
+fn an_off_allows_one_attempt_out_of_turn_and_the_turns_count_from_the_regular_timeout() {
+    let mut bus = two();
+    bus.one(N2, |domain, now, fx| domain.set_off(now, [N1].into(), fx));
+    let tie = Tie {
+        early_ms: 750,
+        ..tie_with(&bus, N1)
+    };
+    tell(&mut bus, N2, Some(tie));
+    assert!(bus.fenced == [(N2, N1)] && bus.domains[&N2].is_out_of_turn(N1));
+    bus.agent(N2, N1, false);
+    bus.advance(5749);
+    assert_eq!(bus.fenced.len(), 1);
+    bus.advance(1);
+    assert!(bus.fenced.len() == 2 && !bus.domains[&N2].is_out_of_turn(N1));
 }

@@ -197,11 +197,13 @@ impl Settings {
     pub(crate) fn text(&self, name: &str, nodes: &[NewNode], uuids: &[String]) -> Result<String> {
         check_assignments(&self.options)?;
         check_assignments(&self.each)?;
+        let (detection_ms, reason) = self.detection(nodes);
         let mut text = format!(
             "# See cluster.toml(5). Change this file with `cman_tool config edit`.\n\n\
-             [cluster]\nname = {}\nconfig_version = {FIRST_VERSION}\n{}",
-            quoted(name),
-            self.detection(nodes)
+             [cluster]\nname = {}\nconfig_version = {FIRST_VERSION}\n\
+             # A node that is silent for this long is fenced.{reason}\n\
+             detection_ms = {detection_ms}\n",
+            quoted(name)
         );
         if nodes.len() == 2 {
             text += "\n[quorum]\n# One node continues alone once it has fenced the other.\n\
@@ -212,6 +214,13 @@ impl Settings {
              post_join_delay_ms = {}\n",
             stock_timing::POST_JOIN_DELAY_MS
         );
+        if self.has_tie_delay(nodes.len()) {
+            text += &format!(
+                "# In a fence race, the node that is not preferred waits for this long.\n\
+                 tie_delay_ms = {}\n",
+                stock_timing::tie_delay_ms(0, detection_ms)
+            );
+        }
         text += &self.storage(&nodes[0]);
         for (place, node) in nodes.iter().enumerate() {
             text += &self.node(place, node, nodes.len())?;
@@ -261,7 +270,20 @@ impl Settings {
         )
     }
 
-    fn detection(&self, nodes: &[NewNode]) -> String {
+    /// Whether a pair's fencing takes about as long as a query of its devices. A device that needs
+    /// a longer timeout switches far more slowly than it answers, and no query has the `delay`.
+    fn has_tie_delay(&self, node_count: usize) -> bool {
+        let mut options = self.options.iter().chain(&self.each);
+        node_count == 2
+            && self.agent.is_some()
+            && self
+                .agent_timeout
+                .is_none_or(|seconds| seconds <= config::FENCE_TIMEOUT_S)
+            && !options.any(|option| option.bare_key() == "delay")
+    }
+
+    /// The detection time, and a remark on it.
+    fn detection(&self, nodes: &[NewNode]) -> (u32, &'static str) {
         let may_be_paused = nodes.iter().any(|node| node.is_guest) && !self.allow_guest;
         let mut default = stock_timing::detection_ms(nodes.len());
         let mut reason = "";
@@ -269,10 +291,7 @@ impl Settings {
             default = default.max(GUEST_DETECTION_MS);
             reason = " Hosts pause their guests for seconds.";
         }
-        let detection_ms = self.detection_ms.unwrap_or(default);
-        format!(
-            "# A node that is silent for this long is fenced.{reason}\ndetection_ms = {detection_ms}\n"
-        )
+        (self.detection_ms.unwrap_or(default), reason)
     }
 
     fn node(&self, place: usize, node: &NewNode, count: usize) -> Result<String> {
@@ -340,6 +359,10 @@ impl Settings {
              monitor_s = 300\n",
             quoted(agent)
         );
+        if fence_device::can_ask_early(agent) {
+            text += "# A node that this device reports as off is fenced without a timeout.\n\
+                     ask_early = true\n";
+        }
         let options = of_device(name, &self.options);
         if !options.is_empty() {
             text += &format!("options = {{ {} }}\n", assignments(options));

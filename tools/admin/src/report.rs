@@ -126,6 +126,12 @@ pub struct Method {
     pub kind: Option<FenceKind>,
     /// Whether all its devices answer; `None` if one was not asked.
     pub answers: Option<bool>,
+    /// The time that they took to answer.
+    #[serde(default)]
+    pub took_ms: u64,
+    /// Whether it is asked when the node misses a heartbeat.
+    #[serde(default)]
+    pub asks_early: bool,
     /// The longest delay before it, if it is the first.
     pub delay_ms: u64,
     /// The longest time until it has failed.

@@ -112,6 +112,9 @@ fn device(device: &Device) -> String {
     let mut out =
         format!("[[fence_device]]\nname = {name}\nagent = {agent}\ntimeout_s = {timeout_s}\n");
     out.extend(device.monitor_s.map(|s| format!("monitor_s = {s}\n")));
+    if fence_device::can_ask_early(&device.agent) {
+        out += "ask_early = true\n";
+    }
     if !device.options.is_empty() {
         let pairs: Vec<String> = pairs(&device.options).collect();
         out += &format!("options = {{ {} }}\n", pairs.join(", "));

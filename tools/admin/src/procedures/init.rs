@@ -17,6 +17,7 @@ use cluster_cli::Failure;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
+use cmand_config::stock_timing;
 use fence_device::describe;
 
 use super::secrets::are_equivalent;
@@ -46,6 +47,9 @@ use crate::verify::checker::Checker;
 
 /// The default of `fence_tool disk create`.
 const MSGWAIT_S_MIN: u64 = 30;
+
+/// For an "off", a stock agent reads the status, switches, and reads the status again.
+const REQUESTS_PER_OFF: u64 = 3;
 
 /// The longest cluster name that `mkfs.gfs2` accepts.
 const GFS2_NAME_LIMIT: usize = 32;
@@ -157,6 +161,13 @@ pub fn run(session: Session<'_>, arguments: &Arguments, secrets: &[File]) -> Res
             let prepared = cluster.with(&text.borrow())?;
             let mut checker = Checker::new(&prepared);
             checker.check_nodes(false);
+            if is_new && prepared.config.fence.tie_delay_ms.is_some() {
+                let mut edit = Edit::of(&prepared.text).map_err(anyhow::Error::msg)?;
+                let fencing_ms = REQUESTS_PER_OFF * checker.slowest_query_ms();
+                let detection_ms = prepared.config.cluster.detection_ms;
+                edit.set_tie_delay(stock_timing::tie_delay_ms(fencing_ms, detection_ms));
+                text.replace(edit.same_version());
+            }
             checker.require(Failure::new("nothing was started").next(
                 "correct the errors above, and repeat the command; the agent gets its options from \
                  -o, --each and --secrets",
@@ -413,8 +424,12 @@ impl<'a> Founders<'a> {
         if config.quorum.witness.is_some() && stored.quorum.witness.is_some() {
             config.quorum.witness.clone_from(&stored.quorum.witness);
         }
-        // A stored file can lack this key.
+        // A stored file can lack these keys, and the delay is measured.
         config.storage.timeout_s = stored.storage.timeout_s;
+        config.fence.tie_delay_ms = stored.fence.tie_delay_ms;
+        for (device, stored) in config.fence_devices.iter_mut().zip(&stored.fence_devices) {
+            device.ask_early = stored.ask_early;
+        }
         let changes = config::changes(&config, stored).into_iter();
         changes.map(|change| change.what).collect()
     }

@@ -327,6 +327,8 @@ impl World {
                 name: "agent".into(),
                 kind: Some(FenceKind::Power),
                 answers: Some(answers),
+                took_ms: 2500,
+                asks_early: false,
                 delay_ms: 0,
                 limit_ms: 30_000,
                 devices: [node.name.clone()].into(),

@@ -372,3 +372,19 @@ fn a_node_that_has_booted_alone_does_not_fence_during_a_start() {
     lab.ok(2, "start n2 n3");
     assert_eq!(lab.state(), running);
 }
+
+#[test]
+fn a_new_pair_gets_a_tie_delay_for_its_measured_devices_unless_they_are_known_to_be_slow() {
+    let delay_ms = |nodes, options| {
+        let text = Lab::running(nodes, options).machine(1).text(PATH).unwrap();
+        let config = cmand_config::parse(&text).unwrap();
+        config
+            .fence
+            .tie_delay_ms
+            .map(|delay_ms| delay_ms - config.cluster.detection_ms / 8)
+    };
+    assert_eq!(delay_ms(2, ""), Some(3 * 2500));
+    assert_eq!(delay_ms(2, "--agent-timeout 120"), None);
+    assert_eq!(delay_ms(2, "-o delay=5"), None);
+    assert_eq!(delay_ms(3, ""), None);
+}

@@ -31,6 +31,8 @@ fn outcomes(
         name: place.into(),
         kind: means,
         answers,
+        took_ms: 0,
+        asks_early: false,
         delay_ms: 0,
         limit_ms: 0,
         devices: [place.into()].into(),

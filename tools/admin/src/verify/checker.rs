@@ -172,6 +172,15 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// The longest time that a node has needed to query the devices of one method.
+    pub(crate) fn slowest_query_ms(&self) -> u64 {
+        let methods = self
+            .reports
+            .values()
+            .flat_map(|report| report.methods.values().flatten());
+        methods.map(|method| method.took_ms).max().unwrap_or(0)
+    }
+
     /// Has each node test the fence devices of a configuration that need not be the cluster's.
     pub(crate) fn check_devices(&mut self, file: &Step) {
         let request = Request::Check {

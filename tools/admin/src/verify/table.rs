@@ -10,7 +10,10 @@ use cmand_config::Config;
 use cmand_config::Node;
 use cmand_config::Wire;
 use cmand_quorum::Survival;
+use cmand_view::heartbeats;
 use fence_device::Proof;
+use fenced_core::plugs::PROMPT_MS;
+use fenced_core::plugs::SILENT_MS;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -36,6 +39,8 @@ pub struct Row {
     pub promised: bool,
     /// Milliseconds until the cluster reacts, at most. A fence agent's own time follows.
     pub after_ms: u64,
+    /// The same for a node that is switched off, if its device is asked early.
+    pub off_after_ms: Option<u64>,
     /// What happens, for people.
     pub effect: String,
     /// What happens.
@@ -211,6 +216,7 @@ impl Table<'_> {
             survived: effect.outcome == Outcome::Continue,
             promised: true,
             after_ms: self.config.cluster.detection_ms.into(),
+            off_after_ms: None,
             effect: effect.text,
             outcome: effect.outcome,
             method: None,
@@ -242,6 +248,39 @@ impl Table<'_> {
         } else {
             Some(Evidence::Untested)
         }
+    }
+
+    /// Whether the lowest other member asks the method at this position when the node is late.
+    fn is_asked_early(&self, node: &Node, place: usize) -> bool {
+        let id = NodeId(node.id);
+        let asker = self.members().into_iter().find(|other| *other != id);
+        let method = asker.and_then(|asker| self.reports[&asker].methods.get(&id)?.get(place));
+        method.is_some_and(|method| {
+            method.asks_early && method.answers == Some(true) && method.took_ms <= PROMPT_MS
+        })
+    }
+
+    /// Whether a method that does not answer such a question goes last when the fencing begins.
+    fn notices_silence(&self) -> bool {
+        let detection_ms = self.config.cluster.detection_ms.into();
+        heartbeats::missed_ms(detection_ms, self.config.nodes.len()) + SILENT_MS <= detection_ms
+    }
+
+    /// The time until the fencing of a node that is switched off, if that needs no timeout.
+    fn off_after_ms(&self, loss: Loss<'_>) -> Option<u64> {
+        let methods = self.methods(loss.node);
+        let is_asked = (0..methods.len()).any(|place| self.is_asked_early(loss.node, place));
+        if !is_asked || loss.dead_method.is_some() {
+            return None;
+        }
+        let wait_ms = match loss.survival? {
+            Survival::AtOnce => methods[0].delay_ms,
+            Survival::AfterFencing => 0,
+            Survival::WithWitness => methods[0].delay_ms + u64::from(self.config.rank_delay_ms()),
+        };
+        let detection_ms = self.config.cluster.detection_ms.into();
+        let stopped_ms = heartbeats::stopped_ms(detection_ms, self.config.nodes.len());
+        Some(stopped_ms + u64::from(self.config.fence.post_fail_delay_ms) + wait_ms)
     }
 
     /// The first method that is known to work, or else the first untested one.
@@ -276,7 +315,9 @@ impl Table<'_> {
                     after_ms: after_ms + wait_ms,
                 });
             }
-            after_ms += method.limit_ms;
+            if !(is_dead && self.is_asked_early(loss.node, place) && self.notices_silence()) {
+                after_ms += method.limit_ms;
+            }
         }
         let usable = usable.into_iter();
         usable.min_by_key(|fencing| fencing.evidence == Evidence::Untested)
@@ -346,6 +387,7 @@ impl Table<'_> {
         }
         if let Some(fencing) = fencing {
             row.after_ms += fencing.after_ms;
+            row.off_after_ms = self.off_after_ms(loss);
             row.method = Some(fencing.method.name.clone());
             row.steps.clone_from(&fencing.method.steps);
             row.fence_kind = fencing.method.kind;

@@ -148,7 +148,22 @@ impl Verification {
                 Cell::from(&row.effect),
             ]);
         }
-        table.write(out)
+        table.write(out)?;
+        for alike in self
+            .failures
+            .chunk_by(|one, other| one.off_after_ms == other.off_after_ms)
+        {
+            if let Some(time) = alike[0].off_after_ms.map(Duration::from_millis) {
+                let names =
+                    Vec::from_iter(alike.iter().map(|row| row.subject.as_str())).join(" or ");
+                let seconds = time.as_secs_f64();
+                writeln!(
+                    out,
+                    "If {names} is switched off, it is fenced after {seconds:.1} s."
+                )?;
+            }
+        }
+        Ok(())
     }
 
     fn write_verdict(&self, out: &mut impl Screen, error_count: usize) -> io::Result<()> {

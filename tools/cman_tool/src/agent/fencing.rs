@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Asks the fence devices about other nodes, without fencing any.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::time::Instant;
 
 use anyhow::Result;
 use cluster_admin::pushes::Step;
@@ -26,6 +28,8 @@ use fence_agent::Outcome;
 use fence_agent::Plan;
 use fence_agent::Purpose;
 use fenced_client::Answer;
+use fenced_core::plugs::Readable;
+use fenced_core::power::Switch;
 use fenced_core::turns::TieTimes;
 use pill_disk::Disks;
 
@@ -78,6 +82,7 @@ struct DeviceAnswer {
     answer: Answer,
     /// Why it has failed or was not asked.
     failure: String,
+    took_ms: u64,
 }
 
 fn milliseconds(time: Duration) -> u64 {
@@ -88,6 +93,7 @@ fn milliseconds(time: Duration) -> u64 {
 pub(super) struct Fencing<'a> {
     config: &'a Config,
     pub(super) plan: Plan,
+    readable: BTreeMap<Switch, Readable>,
     runtime: tokio::runtime::Runtime,
     /// fenced's socket, if it has this configuration. Only it has credentials.
     fenced: Option<PathBuf>,
@@ -109,6 +115,7 @@ impl<'a> Fencing<'a> {
         Ok(Self {
             members: members.map(|node| node.node).collect(),
             config,
+            readable: plan.readable(),
             plan,
             runtime,
             fenced: has_fenced.then_some(socket),
@@ -151,6 +158,7 @@ impl<'a> Fencing<'a> {
             device: test.device,
             answer: test.answer,
             failure: test.failure,
+            took_ms: test.took_ms,
         });
         Some(answers.collect())
     }
@@ -160,6 +168,7 @@ impl<'a> Fencing<'a> {
             let device = self.config.fence_device(&question.call.device);
             let can_log_in = device.is_some_and(|device| device.credential.is_none());
             let action = question.action.filter(|_| can_log_in);
+            let begun = Instant::now();
             let (answer, failure) = match action.map(|action| self.run(&question.call, action)) {
                 None => (
                     Answer::NotAsked,
@@ -174,6 +183,7 @@ impl<'a> Fencing<'a> {
                 device: question.call.device,
                 answer,
                 failure,
+                took_ms: milliseconds(begun.elapsed()),
             }
         });
         answers.collect()
@@ -195,10 +205,19 @@ impl<'a> Fencing<'a> {
             Some(Some(End::CutOff { .. })) => Some(FenceKind::Fabric),
             Some(None) => None,
         };
+        let switch = Switch {
+            node,
+            method: level.name.clone(),
+        };
         let devices = level.steps.iter().map(|step| step.call.place().to_owned());
         Method {
             kind,
             answers: None,
+            took_ms: 0,
+            asks_early: self
+                .readable
+                .get(&switch)
+                .is_some_and(|method| method.asks_early),
             delay_ms: configured.map_or(0, |method| milliseconds(method.delay.most)),
             limit_ms: milliseconds(level.limit()),
             devices: devices.collect(),
@@ -217,6 +236,12 @@ impl<'a> Fencing<'a> {
         let answers = self.ask_through_fenced(node);
         for said in answers.unwrap_or_else(|| self.ask_directly(node)) {
             let is_watchdog = target.fence.iter().all(|method| method.name != said.method);
+            for method in methods
+                .iter_mut()
+                .filter(|method| method.name == said.method)
+            {
+                method.took_ms += said.took_ms;
+            }
             let Some(fault) = self.fault(node, is_on, is_watchdog, &said) else {
                 continue;
             };

@@ -15,7 +15,7 @@ use toml_parser::lexer::TokenKind;
 const HIDDEN: &str = "\"***\"";
 
 /// Keys of cluster.toml itself, which are never secret. All others are options of agents.
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 31] = [
     "name",
     "key_file",
     "detection_ms",
@@ -32,6 +32,8 @@ const KNOWN: [&str; 29] = [
     "timeout_s",
     "options",
     "monitor_s",
+    "ask_early",
+    "tie_delay_ms",
     "secret",
     "options_file",
     "credential",

@@ -2,20 +2,17 @@
 //! The fence race of two nodes: which one survives, and how long the other one waits.
 //!
 //! In the stock stack both nodes start to fence at once, and delays decide the race. Here one node
-//! always waits for `tie_delay_ms`, by default for as long as fencing may take. The old delays
+//! always waits for `tie_delay_ms`. The old delays
 //! therefore become a `fence_priority` and a `tie_delay_ms`, or the wrong node could survive.
 
 use cmand_config as config;
+use cmand_config::stock_timing;
 
 use crate::draft::Device;
 use crate::draft::Draft;
-use crate::draft::Method;
 use crate::draft::Node;
 use crate::remarks::Remarks;
 use crate::source::Place;
-
-/// A default wait beyond this is a TO DO: nobody expects a failover to take that long.
-const TOLERABLE_WAIT_S: u32 = 300;
 
 pub(super) fn translate(draft: &mut Draft, remarks: &mut Remarks) {
     let is_two_node = draft.has_quorum_option("two_node");
@@ -26,42 +23,25 @@ pub(super) fn translate(draft: &mut Draft, remarks: &mut Remarks) {
     }
     let head_start_ms = draft.head_start_ms.max(prefer_delayed_node(draft, remarks));
     let detection_ms = draft.detection_ms.unwrap_or(config::DETECTION_MS);
-    if head_start_ms > 0 {
-        // The preferred node may notice the tie later, and then serves its own method's delay.
-        let delays = draft
-            .nodes
-            .iter()
-            .map(|node| delay_ms(node, &draft.devices).1);
-        let tie_delay_ms = head_start_ms
-            .saturating_add(detection_ms)
-            .saturating_add(delays.max().unwrap_or(0))
-            .min(config::DELAY_MS_MAX);
-        draft.fence.push(("tie_delay_ms", tie_delay_ms.to_string()));
-        let message = format!(
-            "tie_delay_ms keeps the old head start of {head_start_ms} ms in a fence race, plus \
-             the detection time and the fencing delay. If fencing usually takes longer than the \
-             head start, raise it, or both nodes can be reset"
-        );
-        return remarks.note(Place::NONE, message);
-    }
-    if !has_methods {
+    if head_start_ms == 0 && !has_methods {
         return;
     }
-    let limits = draft.nodes.iter().map(|node| {
-        let limits = node.methods.iter().map(|one| limit_s(one, &draft.devices));
-        limits.fold(detection_ms.div_ceil(1000), u32::saturating_add)
-    });
-    let wait_s = limits.max().unwrap_or(0);
+    // The preferred node serves its own method's delay first.
+    let delays = draft
+        .nodes
+        .iter()
+        .map(|node| delay_ms(node, &draft.devices).1);
+    let own_delay_ms = delays.max().unwrap_or(0);
+    let tie_delay_ms = stock_timing::tie_delay_ms(head_start_ms.into(), detection_ms)
+        .saturating_add(own_delay_ms)
+        .min(config::DELAY_MS_MAX);
+    draft.fence.push(("tie_delay_ms", tie_delay_ms.to_string()));
     let message = format!(
-        "if the preferred one of two nodes fails, the other waits about {wait_s} s before it \
-         fences, because tie_delay_ms defaults to the sum of the fencing timeouts. To recover \
-         sooner, set tie_delay_ms in [fence] to a little more than fencing usually takes"
+        "in a fence race, the node that is not preferred waits for tie_delay_ms. That covers the \
+         old head start of {head_start_ms} ms, but at least 5 s, and the fencing delay. If a \
+         device takes longer to switch a node off, raise it, or both nodes can be reset"
     );
-    if wait_s > TOLERABLE_WAIT_S && is_two_node {
-        remarks.todo(Place::NONE, message);
-    } else {
-        remarks.note(Place::NONE, message);
-    }
+    remarks.note(Place::NONE, message);
 }
 
 /// Gives the higher priority to the one of two voters whose fencing was delayed longer. Returns
@@ -73,7 +53,10 @@ fn prefer_delayed_node(draft: &mut Draft, remarks: &mut Remarks) -> u32 {
     };
     // How much longer the fencing of the first node was delayed.
     let lead_ms = |of: &dyn Fn(&Node) -> u32| i64::from(of(one)) - i64::from(of(two));
-    let by_methods = lead_ms(&|node| delay_ms(node, &draft.devices).0);
+    let by_methods = lead_ms(&|node| {
+        let (shortest_ms, longest_ms) = delay_ms(node, &draft.devices);
+        shortest_ms.midpoint(longest_ms)
+    });
     let by_sbd = lead_ms(&|node| node.sbd_delay_ms);
     if by_methods.signum() * by_sbd.signum() < 0 {
         let message = "the delays of sbd and of the other fence devices protect different nodes; \
@@ -118,13 +101,4 @@ fn delay_ms(node: &Node, devices: &[Device]) -> (u32, u32) {
         }
     }
     total
-}
-
-fn limit_s(method: &Method, devices: &[Device]) -> u32 {
-    let each = method
-        .uses
-        .iter()
-        .map(|used| devices[used.device].timeout_s);
-    let once = each.fold(0, u32::saturating_add);
-    method.retries.map_or(once, |(_, timeout_s)| timeout_s)
 }

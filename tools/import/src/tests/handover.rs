@@ -89,7 +89,7 @@ fn no_shell_syntax_gets_from_the_cib_into_a_command() {
 fn the_new_resource_can_run_and_outwaits_fenced() {
     cluster(3, "", "", "").assert_has("pcmk_reboot_timeout -v 120s");
     cluster(3, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_reboot_timeout -v 259s");
-    cluster(2, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_off_timeout -v 474s");
+    cluster(2, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_off_timeout -v 263s");
     cluster(3, "", &pdu().replace("'pdu'", "'conclave'"), "").assert_has("id=\"conclave-2\"");
     cluster(3, "symmetric-cluster=no", &pdu(), "").assert_has("rsc=\"conclave\" node=\"n3\"");
     cluster(3, "", &device("disk", "fence_scsi", ""), "").assert_has("accept_fabric -v true");

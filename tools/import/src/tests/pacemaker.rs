@@ -323,8 +323,27 @@ fn the_node_that_won_the_fence_race_still_wins() {
     ] {
         let config = race("", &resources).assert_complete().config();
         assert!(config.nodes[1].fence_priority > config.nodes[0].fence_priority);
-        assert_eq!(config.fence.tie_delay_ms, Some(26_600));
+        assert_eq!(config.fence.tie_delay_ms, Some(20_825));
     }
+}
+
+#[test]
+fn a_random_delay_for_one_node_prefers_it_and_controllers_are_asked_early() {
+    let controller = |n, more| {
+        device(
+            &format!("b{n}"),
+            "fence_ipmilan",
+            &format!("ip={n}|pcmk_host_list=n{n}|{more}"),
+        )
+    };
+    let config = race(
+        "",
+        &(controller(1, "") + &controller(2, "pcmk_delay_max=30")),
+    )
+    .config();
+    assert!(config.nodes[1].fence_priority > config.nodes[0].fence_priority);
+    assert!(config.fence_devices.iter().all(|device| device.ask_early));
+    assert!(!race("", &strip("a", "")).config().fence_devices[0].ask_early);
 }
 
 #[test]
@@ -333,13 +352,18 @@ fn long_timeouts_do_not_silently_become_the_tie_delay() {
     let config = race("priority-fencing-delay=30s", &cloud)
         .assert_complete()
         .config();
-    assert_eq!(config.fence.tie_delay_ms, Some(51_600));
-    race("", &cloud)
-        .assert_todo("about 907 s")
-        .assert_todo("tie_delay_ms");
-    race("", &strip("a", ""))
-        .assert_complete()
-        .assert_has("about 67 s");
+    assert_eq!(config.fence.tie_delay_ms, Some(45_825));
+    let delay_ms = |resources: &str| {
+        race("", resources)
+            .assert_complete()
+            .config()
+            .fence
+            .tie_delay_ms
+    };
+    assert_eq!(
+        [&cloud, &strip("a", "")].map(|it| delay_ms(it)),
+        [Some(20_825), Some(5825)]
+    );
 }
 
 #[test]

@@ -340,6 +340,7 @@ impl Cluster {
             | Event::AgentConnects { node, .. }
             | Event::AgentSays { node, .. }
             | Event::SwitchOn { node, .. }
+            | Event::Rack { node, .. }
             | Event::Holder { node, .. }
             | Event::FenceStep { node, .. }
             | Event::DaemonTimer { node, .. }
@@ -353,6 +354,7 @@ impl Cluster {
             Event::Operator { .. }
             | Event::Agent { .. }
             | Event::CheckOutlet { .. }
+            | Event::Device(_)
             | Event::San { .. }
             | Event::Excluded { .. }
             | Event::Unfence { .. }

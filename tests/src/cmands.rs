@@ -30,11 +30,15 @@ use crate::env::{Env, trace};
 use crate::event::{Event, HolderStep, Update, WitnessStep};
 use crate::line::{DaemonKind, End, Line, News, Process};
 use crate::per_node::PerNode;
+use crate::racks::DeviceStep;
 use crate::violation::{Violation, broken};
 use crate::{Feature, PlantedFault};
 
 /// The token of the probe that follows an agent with a wrong plug.
 pub(crate) const AGENT_PROBE: u64 = u64::MAX;
+
+/// The token of the first probe for a rack.
+pub(crate) const RACK_PROBES: u64 = 1 << 63;
 
 /// A running cmand: its core and who is connected with it.
 pub(crate) struct Cmand {
@@ -418,6 +422,18 @@ impl Cmands {
                 node,
                 is_alive: alive,
             }),
+            Effect::Probed { token, alive } if token >= RACK_PROBES => env.at_once(Event::Device(
+                DeviceStep::Probed(token - RACK_PROBES, alive),
+            )),
+            Effect::Late(nodes) => {
+                let daemons = env
+                    .running(node, DaemonKind::Cmand)
+                    .zip(env.running(node, DaemonKind::Fenced));
+                if let Some((own, fenced)) = daemons {
+                    let late = Input::Plug(fenced_core::plugs::Input::Late(nodes));
+                    env.send_line(node, own, fenced, Line::Fenced(late));
+                }
+            }
             Effect::Probed { token, alive } => answer_probe(env, node, token, Ok(alive)),
             Effect::Event(event @ cmand_core::Event::GroupTableDiffers { .. }) => {
                 return broken(format!("node {node}: {event}"));

@@ -154,6 +154,14 @@ pub(crate) enum Event {
     },
     /// The operator looks at a machine that was switched off.
     CheckOutlet { node: u32 },
+    /// Something that this fenced does with a rack's devices.
+    Rack {
+        node: u32,
+        process: u64,
+        step: Box<crate::racks::Step>,
+    },
+    /// Something that happens in a rack, whatever the state of fenced.
+    Device(crate::racks::DeviceStep),
     /// An agent that has waited for its device reaches it.
     AgentConnects {
         node: u32,

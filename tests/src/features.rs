@@ -67,6 +67,9 @@ pub enum Feature {
     Claims,
     /// Devices that are switched off and on separately. They act late, hang, or fail to switch on.
     PowerSteps,
+    /// Controllers and pairs of PDUs, which fenced asks early and runs step by step. They are slow
+    /// or silent, act late, or restart their machine.
+    Racks,
 }
 
 impl Feature {
@@ -78,7 +81,7 @@ impl Feature {
             Self::PillCopies => 5,
             Self::Deadlocks | Self::Reservations => 6,
             Self::Pill | Self::LostState | Self::Shutdowns | Self::Claims => 8,
-            Self::Maintenance | Self::Drills => 12,
+            Self::Maintenance | Self::Drills | Self::Racks => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,
             Self::Votes | Self::FalseSuccess | Self::Aimed | Self::Commands => 30,
@@ -104,6 +107,9 @@ impl Feature {
                 | Self::SingleFault | Self::Rotation | Self::Deadlocks)
             // An exclusion delays the agent, and relies on the domain to remember its victim.
             | (Self::Reservations, Self::SingleFault | Self::Drills | LostState)
+            // These have other devices or methods.
+            | (Self::Racks, Self::PowerSteps | Self::Watchdog | Self::Pill | PillCopies | Fabric
+                | FalseSuccess | Self::Reservations | Self::Drills | Self::SingleFault)
             // A remnant relies on startup fencing, which a false success defeats.
             | (Shutdowns, FalseSuccess) => true,
             _ => false,

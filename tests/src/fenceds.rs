@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use dlm_controld_core::FenceState;
 use fenced_core::node::{Caller, GROUP, Input, Output, Settings};
 use fenced_core::past::Entry;
+use fenced_core::plugs;
 use fenced_core::turns::{Attempt, TieTimes};
 use fenced_core::victim::Record;
 use fenced_core::wire::Message;
@@ -20,6 +21,7 @@ use crate::env::{Env, trace};
 use crate::event::Event;
 use crate::line::{Ask, DaemonKind, End, Line, News, Process};
 use crate::per_node::PerNode;
+use crate::racks;
 use crate::summary::Count;
 use crate::violation::{Unrest, Violation, broken};
 use crate::{Feature, PlantedFault};
@@ -29,6 +31,9 @@ pub(crate) const AGENT_MS: u64 = 3_000;
 
 /// How long an agent waits for its device in a run with an outage, ms.
 const CONNECT_MS: u64 = 4_000;
+
+/// The longest back-off. It is shorter than the daemon's, so that a run has many attempts.
+const RETRY_MS_MAX: u64 = 5_000;
 
 /// How long a domain waits for nodes that were never seen, ms.
 const POST_JOIN_MS: u64 = 6_000;
@@ -88,6 +93,11 @@ impl Fenceds {
             return Ok(());
         }
         if success.is_some_and(|success| success.cut_off.is_none()) {
+            let succeeded = plugs::Input::Succeeded {
+                switch: power::switch(victim),
+                found_off: false,
+            };
+            self.feed(env, node, Input::Plug(succeeded))?;
             let off = fenced_core::power::Input::Off(power::switch(victim));
             self.feed(env, node, Input::Power(off))?;
         }
@@ -228,6 +238,9 @@ impl Fenceds {
         for ask in [Ask::Subscribe, Ask::Join(GROUP.into()), Ask::WatchTies] {
             self.ask_cmand(env, node, ask);
         }
+        if env.plan.has(Feature::Racks) {
+            racks::schedule(env, (node, process), 0, racks::Step::Monitor);
+        }
     }
 
     pub(crate) fn feed(&mut self, env: &mut Env, node: u32, input: Input) -> Result<(), Violation> {
@@ -322,7 +335,12 @@ impl Fenceds {
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
             Output::Storage(output) => return crate::san::execute(env, node, own.1, output),
             Output::Power(output) => power::execute(env, node, own.1, output),
-            Output::CheckPlug(check) => power::check_plug(env, node, own, check),
+            Output::Plug(plugs::Output::ReportOff(other)) => {
+                self.ask_cmand(env, node, Ask::ReportedOff(other))
+            }
+            Output::Plug(question) => {
+                racks::schedule(env, (node, own.1), 0, racks::Step::Ask(question))
+            }
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {
@@ -476,6 +494,8 @@ fn fence_config(env: &Env, node: u32) -> Config {
         devices: env.plan.fence_devices(),
         yields_to: (1..node).map(NodeId).collect(),
         detection_ms: env.file_of(node).detection_ms,
+        readable: racks::readable(&env.plan),
+        retry_ms_max: RETRY_MS_MAX,
         tie: tie_times(env),
         deputy_ms: env.file_of(node).answer_ms,
         recall_ms: recall_ms(env, node),
@@ -490,8 +510,12 @@ fn recall_ms(env: &Env, node: u32) -> u64 {
 }
 
 pub(crate) fn tie_times(env: &Env) -> TieTimes {
+    let limit_ms = match &env.plan.fencing.rack {
+        Some(rack) => rack.attempt_ms(),
+        None => AGENT_MS + env.plan.fencing.agent_ms + connect_ms(env),
+    };
     let attempt = Attempt {
-        limit_ms: AGENT_MS + env.plan.fencing.agent_ms + connect_ms(env),
+        limit_ms,
         ..Attempt::default()
     };
     let nodes = 1..=env.plan.nodes;

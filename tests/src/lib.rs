@@ -15,7 +15,7 @@
 //! | `posix` | the VFS and the tasks around the module's POSIX lock code |
 //! | `checks` | the checkers that span these parts; the others are beside their adapters |
 //! | `cluster` | owns all of the above, and boots machines and daemons |
-//! | `agents`, `drills`, `faults`, `operator` | act on the cluster from outside |
+//! | `agents`, `racks`, `drills`, `faults`, `operator` | act on the cluster from outside |
 //! | `world` | the event loop |
 //!
 //! A run has two phases. The first tests safety: it injects the faults of the seed's plan, and
@@ -50,6 +50,7 @@ mod per_node;
 mod plan;
 mod posix;
 mod programs;
+mod racks;
 mod san;
 mod searchers;
 mod summary;
@@ -142,6 +143,10 @@ pub enum PlantedFault {
     TieUnfenced,
     /// The turns of two nodes in a tie leave no time for an attempt.
     TurnsTooShort,
+    /// A method with two supplies does not read their status after the last "off".
+    SuppliesUnconfirmed,
+    /// A device is asked early although no check has seen it say "on".
+    DeviceUnchecked,
     /// The fencing node waits by its own watchdog terms instead of the victim's.
     OwnTerms,
     /// The wait omits the feed that follows the death of the watchdog's holder.
@@ -208,6 +213,8 @@ impl PlantedFault {
             ("kept-in", Self::KeptIn),
             ("tie-unfenced", Self::TieUnfenced),
             ("turns-too-short", Self::TurnsTooShort),
+            ("supplies-unconfirmed", Self::SuppliesUnconfirmed),
+            ("device-unchecked", Self::DeviceUnchecked),
             ("own-terms", Self::OwnTerms),
             ("close-forgotten", Self::CloseForgotten),
             ("drift-ignored", Self::DriftIgnored),

@@ -70,6 +70,8 @@ pub(crate) enum Ask {
     KeepListed(u64, Vec<cmand_core::NodeId>),
     /// The client works: the answer to cmand's question.
     Pong,
+    /// A device says that this node is off.
+    ReportedOff(cmand_core::NodeId),
     EndWindow,
     /// `quorum unblock`.
     Unblock,

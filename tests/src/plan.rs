@@ -11,6 +11,7 @@ use kit::Random;
 use crate::features::Feature;
 use crate::features::Features;
 use crate::file::File;
+use crate::racks::Layout;
 
 /// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
 const SMALL: u32 = 8;
@@ -77,6 +78,8 @@ pub(crate) struct Fencing {
     /// In a tie of two nodes the one with the higher id gives the other one so much time, ms;
     /// none: as much as fenced gives by default.
     pub(crate) tie_delay_ms: Option<u64>,
+    /// The methods and devices of [`Feature::Racks`].
+    pub(crate) rack: Option<Layout>,
     /// The machines arm watchdogs, and their clocks drift.
     pub(crate) has_watchdog: bool,
     /// The number of poison-pill disks.
@@ -191,6 +194,9 @@ impl Plan {
         }
         if has(Feature::Watchdog) || has(Feature::Pill) || has(Feature::PillCopies) {
             plan.add_watchdog(random);
+        }
+        if has(Feature::Racks) {
+            plan.fencing.rack = Some(Layout::draw(random));
         }
         if has(Feature::Deadlocks) {
             plan.add_deadlocks(random);
@@ -400,6 +406,7 @@ impl Plan {
             fencing: Fencing {
                 off_ms: 0,
                 tie_delay_ms: Some(if random.percent(50) { 0 } else { 5_000 }),
+                rack: None,
                 has_watchdog: false,
                 pill_disks: 0,
                 agent_ms: random.pick(&[10, 300, 15_000]).unwrap_or(10),

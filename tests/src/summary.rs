@@ -75,6 +75,8 @@ pub enum Count {
     LiesReported,
     /// Ties in which a node was fenced after an outage of the fence devices.
     Outages,
+    /// Late members whose devices have said "off".
+    FoundOff,
     /// Fencing tokens that were issued and checked.
     Tokens,
     /// Boots with a missing or damaged state file.

@@ -18,6 +18,7 @@ use crate::faults::{Faults, disturb, heal};
 use crate::features::Features;
 use crate::operator::repairs::{REPAIR_MS, follow_advice, mend_files, reset_by_hand, unfence};
 use crate::operator::{push_file, rotate_key, run_command};
+use crate::racks::Racks;
 use crate::summary::{Count, Summary};
 use crate::violation::{Violation, broken};
 use crate::{Feature, Options, PlantedFault};
@@ -28,6 +29,7 @@ const REST_MS: u64 = 120_000;
 struct World {
     cluster: Cluster,
     agents: Agents,
+    racks: Racks,
     faults: Faults,
     drills: Drills,
 }
@@ -80,6 +82,7 @@ impl World {
     fn new(seed: u64, env: Env) -> Self {
         Self {
             agents: Agents::default(),
+            racks: Racks::new(seed, &env.plan),
             drills: Drills::default(),
             faults: Faults::new(seed, &env.plan),
             cluster: Cluster::new(seed, env),
@@ -275,6 +278,12 @@ impl World {
             Event::SwitchOn { node, process, job } => {
                 outlets::switch_on(cluster, node, process, &job)
             }
+            Event::Rack {
+                node,
+                process,
+                step,
+            } => self.racks.step(cluster, node, process, *step)?,
+            Event::Device(step) => self.racks.device_step(cluster, step)?,
             Event::CheckOutlet { node } => outlets::check(cluster, node)?,
             Event::AgentConnects {
                 node,
@@ -393,6 +402,13 @@ impl World {
                 node,
                 process,
                 effect,
+            } if cluster.env.plan.has(Feature::Racks) => {
+                self.racks.operate(cluster, node, process, &effect)?
+            }
+            Event::Operation {
+                node,
+                process,
+                effect,
             } => self.agents.operate(cluster, node, process, &effect)?,
             Event::Inspect => {
                 cluster.kernels.inspect(&cluster.env)?;
@@ -403,5 +419,7 @@ impl World {
     }
 }
 
+#[cfg(test)]
+mod failover;
 #[cfg(test)]
 mod promises;

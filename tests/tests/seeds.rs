@@ -45,6 +45,8 @@
 //! | kept-in | a view is made with a node that was cut off from storage |
 //! | tie-unfenced | both of two nodes go on |
 //! | turns-too-short | both of two nodes are powered off when their fence devices come back |
+//! | supplies-unconfirmed | another node's "on" between two supplies keeps the victim running |
+//! | device-unchecked | a wrong "off" gets a node counted as fenced in a short pause |
 //! | witness-unsynced | the witness loses power, and grants a view to the second half too |
 //! | witness-ignores-half | both halves are granted the same view |
 //! | grant-replayed | a half continues on the grant of an earlier view |
@@ -144,6 +146,10 @@ const CROSSINGS: [&str; 5] = [
     "released-before-reply",
 ];
 
+/// These need a faulty device and a fault of the network at one moment, which `world/failover.rs`
+/// arranges.
+const ARRANGED: [&str; 2] = ["device-unchecked", "supplies-unconfirmed"];
+
 fn with(features: &[Feature]) -> Options {
     Options {
         with: features.to_vec(),
@@ -189,7 +195,9 @@ fn every_planted_mistake_is_found() {
     let all = PlantedFault::all();
     let missed = all
         .iter()
-        .filter(|(name, _)| *name != MASKED && !CROSSINGS.contains(name))
+        .filter(|(name, _)| {
+            *name != MASKED && !CROSSINGS.contains(name) && !ARRANGED.contains(name)
+        })
         .filter(|(name, mistake)| !is_found(name, *mistake));
     let missed: Vec<&str> = missed.map(|(name, _)| *name).collect();
     assert!(missed.is_empty(), "not found: {missed:?}");
@@ -326,4 +334,11 @@ fn very_slow_sixty_four_nodes_lock_lose_nodes_and_recover() {
         "{summary:?}"
     );
     assert!(summary[Count::Recoveries] > 2 * 64, "{summary:?}");
+}
+
+#[test]
+fn nodes_in_racks_are_found_off_and_fenced() {
+    exercise(&[Feature::Racks], |it| {
+        it[Count::FoundOff] >= 3 && it[Count::Fenced] >= 10
+    });
 }

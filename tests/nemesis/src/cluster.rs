@@ -106,7 +106,7 @@ impl Cluster {
                 .collect(),
             _witness: witness,
             network,
-            switch: Switch::new(shared.path(), seed),
+            switch: Switch::new(shared.path(), shape, seed),
             shared,
             reboots: BTreeMap::new(),
             healthy: Vec::new(),

@@ -53,8 +53,11 @@ impl Shape {
                 address(id)
             );
             if !self.has_watchdog {
-                text += "[[node.fence]]\nname = 'power'\n";
-                text += &format!("devices = [ {{ device = 'switch', plug = '{id}' }} ]\n");
+                for (device, more) in [("faulty", ", faulty = true"), ("spare", "")] {
+                    text += &format!("[[node.fence]]\nname = '{device}'\n");
+                    text +=
+                        &format!("devices = [ {{ device = '{device}', plug = '{id}'{more} }} ]\n");
+                }
             }
         }
         text
@@ -69,7 +72,14 @@ impl Shape {
                  timeout_s = {WATCHDOG_TIMEOUT_S}\n"
             )
         } else {
-            format!("[[fence_device]]\nname = 'switch'\nagent = '{shared}/agent'\ntimeout_s = 5\n")
+            let device = |name| {
+                format!(
+                    "[[fence_device]]\nname = '{name}'\nagent = '{shared}/agent'\ntimeout_s = 5\n\
+                     monitor_s = 10\nask_early = true\n"
+                )
+            };
+            // The default would cover the timeouts of both methods.
+            device("faulty") + &device("spare") + "[fence]\ntie_delay_ms = 8000\n"
         }
     }
 }

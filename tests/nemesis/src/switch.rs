@@ -11,6 +11,8 @@ use std::time::Instant;
 
 use fastrand::Rng;
 
+use crate::shape::Shape;
+
 /// The longest delays. Machines take longer to switch on than off.
 const OFF_MS_MAX: u64 = 1500;
 const ON_MS_MAX: u64 = 4000;
@@ -26,15 +28,32 @@ pub(crate) struct Switch {
     directory: PathBuf,
     /// The accepted commands of each outlet, in order, and when each is due.
     accepted: BTreeMap<u8, VecDeque<(Command, Instant)>>,
+    /// The outlet whose manager switches it on again after each "off".
+    restarting: Option<u8>,
     random: Rng,
 }
 
 impl Switch {
-    pub(crate) fn new(directory: &Path, seed: u64) -> Self {
+    /// Gives one node's first device a slow login, a manager that restarts it, or a false status.
+    pub(crate) fn new(directory: &Path, shape: Shape, seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let id = random.u8(shape.ids());
+        let mark =
+            |name| fs::write(directory.join(format!("{name}-{id}")), "").expect("it is ours");
+        let mut restarting = None;
+        match random.u8(..4) {
+            0 => mark("slow"),
+            1 => restarting = Some(id),
+            // A daemon that has just started believes the device, and both of a pair would
+            // continue.
+            2 if !shape.has_fence_race() => mark("moved"),
+            _ => {}
+        }
         Self {
+            restarting,
             directory: directory.to_owned(),
             accepted: BTreeMap::new(),
-            random: Rng::with_seed(seed),
+            random,
         }
     }
 
@@ -61,7 +80,12 @@ impl Switch {
     /// Lets the agent's status show that the command was carried out.
     pub(crate) fn report(&self, id: u8, command: Command) {
         match command {
-            Command::Off => fs::write(self.off_file(id), "").expect("the directory is ours"),
+            Command::Off => {
+                if self.restarting != Some(id) {
+                    fs::write(self.off_file(id), "").expect("the directory is ours");
+                }
+                fs::write(self.directory.join(format!("was-off-{id}")), "").expect("it is ours");
+            }
             Command::On => drop(fs::remove_file(self.off_file(id))),
         }
     }

@@ -2,7 +2,6 @@
 //! Power devices that stay off until fenced switches them on, and the check that it does.
 
 use fenced_core::node::Input;
-use fenced_core::plugs;
 use fenced_core::power::{self, Job};
 
 use crate::Feature;
@@ -74,9 +73,6 @@ pub(crate) fn switch_on(cluster: &mut Cluster, node: u32, process: u64, job: &Jo
     } else {
         Ok(())
     };
-    // A periodic check may have seen the outlet while it was off.
-    let said_off = Input::Plug(plugs::Input::SaidOff(job.switch.clone()));
-    env.send_line(node, own, own, Line::Fenced(said_off));
     let ended = Input::Power(power::Input::Ended(job.number, result));
     env.send_line(node, own, own, Line::Fenced(ended));
 }

@@ -243,6 +243,13 @@ impl Cmands {
                     })
                     .map(drop);
             }
+            Line::Ask(Ask::ReportedOff(other)) => {
+                return self
+                    .call(env, node, |core, now, fx| {
+                        input!(core, report_off(now, other, fx))
+                    })
+                    .map(drop);
+            }
             Line::Ask(Ask::Unblock) => return self.unblock(env, node),
             Line::Ask(Ask::Pong) => return self.ponged(env, node, from),
             Line::Ask(Ask::KeepOut(nodes)) => return self.keep_out(env, node, &nodes),

@@ -15,6 +15,7 @@ impl Env {
             Event::Line { node, to, .. } => (node, to.0),
             Event::FenceTimer { node, .. }
             | Event::AgentSays { node, .. }
+            | Event::Rack { node, .. }
             | Event::FenceStep { node, .. } => (node, DaemonKind::Fenced),
             Event::DaemonTimer { node, .. }
             | Event::Search { node, .. }

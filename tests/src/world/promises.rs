@@ -148,6 +148,8 @@ impl Trial {
             name: format!("{means:?}"),
             kind: Some(means),
             answers: Some(answers),
+            took_ms: 0,
+            asks_early: false,
             delay_ms: 0,
             limit_ms: AGENT_MS,
             devices: ["bmc".to_owned()].into(),

@@ -130,18 +130,16 @@ fn members_repeat_their_view_at_once_when_a_ballot_loses_a_joining_node() {
     cluster
         .run_until(3000, |it| members(it, 1) == [1, 2])
         .unwrap();
+    cluster.run(DETECTION_MS);
     // It is switched off while it writes its promise to disk.
-    cluster.nodes.get_mut(&NodeId(3)).unwrap().sync_ms = 5000;
+    cluster.nodes.get_mut(&NodeId(3)).unwrap().sync_ms = 50;
     cluster.start(NodeId(3));
     let is_blocked = |it: &Cluster| it.core(2).heartbeat(it.now).blocked;
-    cluster.run_until(3000, is_blocked).unwrap();
+    assert!(cluster.run_until(3000, is_blocked).unwrap() > 0);
     cluster.crash(NodeId(3));
     report(&mut cluster, 1, 3);
-    assert!(
-        cluster
-            .run_until(3 * INTERVAL_MS, |it| !is_blocked(it))
-            .is_some()
-    );
+    let took_ms = cluster.run_until(3000, |it| !is_blocked(it)).unwrap();
+    assert!(took_ms < 3 * INTERVAL_MS, "{took_ms}");
     assert_eq!(members(&cluster, 2), [1, 2]);
 }
 

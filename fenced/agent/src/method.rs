@@ -138,9 +138,18 @@ impl Method {
                 let agent = known.get(&call.agent);
                 agent.is_some_and(|agent| stock::needs_reboot(&call.agent, agent))
             };
-            return self.calls.iter().any(is_harmed).then_some(
-                "a method with several devices switches off and on, and one agent's off is \
-                 graceful or can delete the guest; give that device a method of its own",
+            if self.calls.iter().any(is_harmed) {
+                return Some(
+                    "a method with several devices switches off and on, and one agent's off is \
+                     graceful or can delete the guest; give that device a method of its own",
+                );
+            }
+            // Not every controller can be told by its agent. Outlets come in pairs.
+            let steps = self.steps(known);
+            let switches = steps.iter().filter(|it| it.role == Role::PowerOff).count();
+            return (switches > 1 && switches % 2 == 1).then_some(
+                "it has an odd number of power devices; if one is the node's controller, that \
+                 cannot answer once the outlets are off, and needs a method of its own",
             );
         };
         let agent = known.get(&call.agent)?;
@@ -541,6 +550,9 @@ mod tests {
         for agents in [["pdu", "pdu"], ["bmc", "bmc"], ["bmc", "san"]] {
             assert_eq!(refusal(agents), None, "{agents:?}");
         }
+        let warning = |count| method(&vec![("pdu", Action::Reboot); count]).warning(&known);
+        assert!(warning(3).unwrap().contains("controller"));
+        assert_eq!([warning(2), warning(4)], [None, None]);
     }
 
     #[test]

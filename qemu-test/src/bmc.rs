@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::node::Running;
 use crate::stack::STEP_LIMIT;
 
 /// The controller's one user and its power button.
@@ -46,7 +47,7 @@ esac
 "#;
 
 /// The password of the controllers on the management network.
-const PASSWORD: &str = "change-me";
+pub(crate) const PASSWORD: &str = "change-me";
 
 /// Connects a node to the management network until its next reset. Each node simulates all
 /// controllers on its own loopback, so they answer whichever node or link has failed.
@@ -69,7 +70,7 @@ pub(crate) fn agent_options(node: &Node) -> String {
     format!("ip={address} username=fence password={PASSWORD} lanplus=1")
 }
 
-fn address_of(node: &Node) -> Ipv4Addr {
+pub(crate) fn address_of(node: &Node) -> Ipv4Addr {
     let [.., host] = node.address().octets();
     Ipv4Addr::new(127, 0, 2, host)
 }
@@ -89,7 +90,7 @@ pub(crate) async fn simulate(
     node: &str,
     address: Ipv4Addr,
     password: &str,
-) -> Result<()> {
+) -> Result<Running> {
     let dir = format!("/run/bmc-{node}");
     let controller = lan_conf(node, address, password, &format!("{dir}/chassis {node}"));
     for (name, text, mode) in [
@@ -102,7 +103,8 @@ pub(crate) async fn simulate(
     }
     let words = format!("ipmi_sim -n -c {dir}/lan.conf -f {dir}/bmc.emu -s {dir}/state");
     let words: Vec<&str> = words.split(' ').collect();
-    host.spawn_argv("ipmi_sim", &words)?;
+    let simulator = host.spawn_argv("ipmi_sim", &words)?;
     let answers = format!("ipmitool -I lanplus -H {address} -U fence -P {password} power status");
-    host.wait_for_sh(&answers, STEP_LIMIT).await.map(drop)
+    host.wait_for_sh(&answers, STEP_LIMIT).await?;
+    Ok(simulator)
 }

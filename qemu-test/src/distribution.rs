@@ -76,6 +76,18 @@ impl Distribution {
         self
     }
 
+    /// The same with this `dlm.conf`. A pair gets `two_node`, so that the survivor can fence.
+    #[must_use]
+    pub fn fenced_by(mut self, dlm_conf: String) -> Self {
+        if self.cluster.nodes().len() == 2 {
+            let config = corosync_conf(&self.cluster, false);
+            self.provider =
+                Provider::Corosync(config.replace("votequorum", "votequorum\n two_node: 1"));
+        }
+        self.dlm_conf = dlm_conf;
+        self
+    }
+
     /// The same with a line more in `dlm.conf`.
     #[must_use]
     pub fn with_dlm(mut self, line: &str) -> Self {

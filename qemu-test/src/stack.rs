@@ -169,6 +169,13 @@ impl Stack {
         self
     }
 
+    /// The same with another configuration.
+    #[must_use]
+    pub fn with_config(mut self, text: String) -> Self {
+        self.config = text;
+        self
+    }
+
     /// The same with more sections.
     #[must_use]
     pub fn with_sections(mut self, text: &str) -> Self {

@@ -1,174 +1,330 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a power cut keeps waiting: of three nodes that write to a shared GFS2 one is gone, and
-//! another one wants to write to the file that it had.
+//! The time from a node's failure until a survivor writes to that node's file on GFS2.
 //!
-//! The phases count from the cut: the silence is seen, the survivors have a new view, the dead node
-//! is fenced, its locks are free, its journal is replayed. A shorter timeout always fails over
-//! sooner, so `tolerance` also measures which outages each stack survives.
+//! Each stack has its defaults, which for Conclave is the file of `cman_tool init`. Both fence with
+//! the stock agents for a management controller, and then for a PDU. A shorter timeout always fails
+//! over sooner, so `tolerance` also measures which outages each stack survives.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
+use cmand_config::stock_timing;
+use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
 use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
 use crate::any_stack::AnyStack;
+use crate::bmc;
 use crate::cluster::Cluster;
+use crate::distribution::Distribution;
+use crate::node::Node;
 use crate::node::Running;
+use crate::node::pause_polling;
 use crate::node::program_of;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
+use crate::stack::BIN;
+use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
+use crate::stack::Stack;
 
-pub(super) const FIRST_WRITE: &str = "first write";
 pub(super) const SURVIVED: &str = "longest survived outage";
-pub(super) const EXCESS: &str = "first write minus that outage";
 
-pub(super) const FIGURES: &[Figure] = &[
-    Figure::cost("silence seen", "s"),
-    Figure::cost("view", "s"),
-    Figure::cost("fenced", "s"),
-    Figure::cost("locks recovered", "s"),
-    Figure::cost("journal replayed", "s"),
-    Figure::cost(FIRST_WRITE, "s").with_bar(Of::Ours, 6.0),
-    Figure::rate(SURVIVED, "s"),
-    Figure::cost(EXCESS, "s").with_bar(Of::Ratio, 0.1),
-];
-
-/// With this timeout, cmand survives about the same outages as corosync with its defaults. The
-/// figure [`SURVIVED`] shows how well that holds.
-const EQUAL_TOLERANCE: &str = "detection_ms = 5800";
-
-/// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench cuts the power
-/// sooner than that, but stands for a cluster that has been running for a while.
+/// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench injects its
+/// fault sooner than that, but stands for a cluster that has been running for a while.
 pub(super) const NO_JOIN_DELAY: &str = "post_join_delay=0";
 
-/// The node that dies, and one that goes on.
-pub(super) const VICTIM: u32 = 3;
-const SURVIVOR: u32 = 1;
+/// A fault begins this long after a heartbeat. That is the average case: about half of cmand's
+/// heartbeat interval, and of the time for which an idle corosync holds the token.
+const AFTER_HEARTBEAT: Duration = Duration::from_millis(400);
 
-/// A fault begins this long after a heartbeat. That is the average case: half of cmand's heartbeat
-/// interval, and about half of the time for which an idle corosync holds the token.
-const AFTER_HEARTBEAT: Duration = Duration::from_millis(360);
-
-/// A line for the kernel's log.
-const MARK: &str = "the power goes";
+/// When the daemons of a node that reboots start again, at the earliest.
+const REBOOT: Duration = Duration::from_secs(3);
 
 /// Writes a file of the node's own over and over.
 pub(super) const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do echo wrote $i; done";
 
-/// Starts the stack, and a writer on every node.
-pub(super) async fn start(sample: &StackSample<'_>) -> Result<AnyStack> {
-    let stack = sample
-        .mount(EQUAL_TOLERANCE, Some(["", NO_JOIN_DELAY]))
-        .await?;
-    for node in sample.cluster.nodes() {
-        let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;
-        let is_under_way = |line: &str| line == "wrote 20";
-        load.wait_for_line(STEP_LIMIT, is_under_way).await?;
-    }
-    Ok(stack)
+/// The hook of the PDU, whose outlet N is the power of node N.
+const OUTLET: &str = r#"#!/bin/sh
+press() { printf 'action=%s\nplug=n%s\n' $1 $2 | /opt/conclave/bin/fence_vm >/dev/null 2>&1; }
+case $1 in
+get) press status $2 && echo on || echo off ;;
+*) press $1 $2 ;;
+esac
+"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// Its controller says "off".
+    SwitchedOff,
+    /// Its controller is silent too.
+    PowerCut,
+    Hang,
+    Reboot,
+    /// cmand or corosync is killed.
+    Crash,
 }
 
-/// Returns midway between two heartbeats of the victim. Power cuts and outages both begin there, so
-/// that the difference of their figures does not depend on chance.
+/// One failure of the last of three nodes, or of the preferred one of two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Case {
+    pub(super) name: &'static str,
+    pub(super) nodes: u32,
+    fault: Fault,
+}
+
+const fn case(name: &'static str, nodes: u32, fault: Fault) -> Case {
+    Case { name, nodes, fault }
+}
+
+pub(super) const CASES: [Case; 8] = [
+    case("switched off", 3, Fault::SwitchedOff),
+    case("power cut", 3, Fault::PowerCut),
+    case("hang", 3, Fault::Hang),
+    case("reboot", 3, Fault::Reboot),
+    case("pair, switched off", 2, Fault::SwitchedOff),
+    case("pair, crash", 2, Fault::Crash),
+    case("pair, hang", 2, Fault::Hang),
+    case("pair, power cut", 2, Fault::PowerCut),
+];
+
+const fn figure(case: usize, ratio: f64) -> Figure {
+    Figure::cost(CASES[case].name, "s").with_bar(Of::Ratio, ratio)
+}
+
+pub(super) const FIGURES: &[Figure] = &[
+    figure(0, 0.3),
+    figure(1, 0.3),
+    figure(2, 0.8),
+    figure(3, 1.0),
+    figure(4, 0.3),
+    figure(5, 0.3),
+    figure(6, 1.0),
+    figure(7, 0.6),
+    Figure::rate(SURVIVED, "s"),
+];
+
+/// The node that fails.
+pub(super) fn victim(cluster: &Cluster) -> &Node {
+    cluster.node(if cluster.nodes().len() == 2 { 1 } else { 3 })
+}
+
+/// A stack under load.
+pub(super) struct Site {
+    stack: AnyStack,
+    /// The victim's controller, which each other node simulates for itself.
+    controllers: Vec<Running>,
+}
+
+/// The file of `cman_tool init`, with the PDU as each node's second method.
+async fn config(cluster: &Cluster) -> Result<String> {
+    let nodes = cluster.nodes();
+    let names = Vec::from_iter(
+        nodes
+            .iter()
+            .map(|node| format!("{}={}", node.name(), node.address())),
+    );
+    let addresses = Vec::from_iter(nodes.iter().map(|node| bmc::address_of(node).to_string()));
+    let init = format!(
+        "{BIN}/cman_tool init conclave {} --agent fence_ipmilan -o username=fence -o lanplus=1 \
+         --each ip={} --detection-ms {} --output /tmp/init",
+        names.join(" "),
+        addresses.join(","),
+        // The nodes stand for physical machines.
+        stock_timing::detection_ms(nodes.len())
+    );
+    nodes[0].sh(&init).await?.ok()?;
+    let mut text = nodes[0].read_text("/tmp/init/cluster.toml").await?;
+    text = text.replace(
+        "options = { ",
+        &format!("options = {{ password = \"{}\", ", bmc::PASSWORD),
+    );
+    for (node, address) in nodes.iter().zip(addresses) {
+        let end = format!("ip = \"{address}\" }} ]\n");
+        let pdu = format!(
+            "[[node.fence]]\nname = 'pdu'\ndevices = [ {{ device = 'pdu', plug = {} }} ]\n",
+            node.id()
+        );
+        text = text.replace(&end, &format!("{end}{pdu}"));
+    }
+    Ok(
+        text + "[[fence_device]]\nname = 'pdu'\nagent = 'fence_apc_snmp'\noptions = { ip = '127.0.0.1' }\n"
+    )
+}
+
+/// The same devices for the stock dlm_controld. In a pair, the fencing of n1 is delayed by 5 s.
+fn dlm_conf(cluster: &Cluster) -> String {
+    let mut text = format!("{NO_JOIN_DELAY}\n\ndevice bmc /usr/sbin/fence_ipmilan action=reboot\n");
+    for node in cluster.nodes() {
+        let is_preferred = cluster.nodes().len() == 2 && node.id() == 1;
+        let delay = if is_preferred { " delay=5" } else { "" };
+        text += &format!(
+            "connect bmc node={} {}{delay}\n",
+            node.id(),
+            bmc::agent_options(node)
+        );
+    }
+    text += "\ndevice pdu /usr/sbin/fence_apc_snmp action=reboot ip=127.0.0.1\n";
+    text.extend(
+        cluster
+            .nodes()
+            .iter()
+            .map(|node| format!("connect pdu node={0} plug={0}\n", node.id())),
+    );
+    text
+}
+
+/// Starts the devices, the stack, and a writer on every node.
+pub(super) async fn start(sample: &StackSample<'_>) -> Result<Site> {
+    let cluster = &sample.cluster;
+    let mut controllers = Vec::new();
+    for host in cluster.nodes() {
+        host.write_file("/run/pdu", include_bytes!("../pdu.sh"), 0o755)
+            .await?;
+        host.write_file("/run/outlet", OUTLET.as_bytes(), 0o755)
+            .await?;
+        host.spawn_argv("pdu", &["/run/pdu", "/run/outlet"])?;
+        for node in cluster.nodes().iter().filter(|node| node.id() != host.id()) {
+            let controller =
+                bmc::simulate(host, node.name(), bmc::address_of(node), bmc::PASSWORD).await?;
+            controllers.extend((node.id() == victim(cluster).id()).then_some(controller));
+        }
+    }
+    let stack = match sample.side {
+        Module::Ours => AnyStack::Ours(
+            Stack::new(cluster, |_| Module::Ours).with_config(config(cluster).await?),
+        ),
+        Module::InTree => AnyStack::Distribution(
+            Distribution::new(cluster, |_| Module::InTree).fenced_by(dlm_conf(cluster)),
+        ),
+    };
+    stack.start().await?;
+    GFS2_TOOLS.make_on(cluster.node(1)).await?;
+    for node in cluster.nodes() {
+        GFS2_TOOLS.mount_on(node).await?;
+    }
+    if let AnyStack::Ours(stack) = &stack {
+        // This stands for a periodic check after the busy start.
+        let survivor = if cluster.nodes().len() == 2 { 2 } else { 1 };
+        stack
+            .tool(
+                survivor,
+                &format!("fence_tool test {}", victim(cluster).name()),
+            )
+            .await?
+            .ok()?;
+    }
+    for node in cluster.nodes() {
+        // The nodes share their cores, so busy writers would slow the agents of every node.
+        let paced = LOAD.replace("; done", "; sleep 1; done");
+        let load = node.spawn_argv("load", &["sh", "-c", &paced])?;
+        load.wait_for_line(STEP_LIMIT, |line| line == "wrote 1")
+            .await?;
+    }
+    // A cluster that has only just become quorate waits longer for a node that may return.
+    tokio::time::sleep(Duration::from_millis(
+        stock_timing::detection_ms(cluster.nodes().len()).into(),
+    ))
+    .await;
+    Ok(Site { stack, controllers })
+}
+
+/// Returns midway between two heartbeats of the victim, so that a figure does not depend on chance.
 pub(super) async fn await_mid_interval(cluster: &Cluster) -> Result<()> {
-    tokio::time::timeout(STEP_LIMIT, cluster.switch().next_udp_from(VICTIM))
-        .await
-        .context("the victim sends no heartbeats")??;
+    tokio::time::timeout(
+        STEP_LIMIT,
+        cluster.switch().next_udp_from(victim(cluster).id()),
+    )
+    .await
+    .context("the victim sends no heartbeats")??;
     tokio::time::sleep(AFTER_HEARTBEAT).await;
     Ok(())
 }
 
-/// Cuts the power of the victim and measures until a survivor has written to its file.
-pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
-    let stack = start(sample).await?;
-    let cluster = std::sync::Arc::clone(&sample.cluster);
-    let survivor = cluster.node(SURVIVOR);
-    let kernels = [SURVIVOR, SURVIVOR + 1]
-        .map(|id| cluster.node(id).spawn_argv("kmsg", &["cat", "/dev/kmsg"]));
-    let kernels: Vec<Running> = kernels.into_iter().collect::<Result<_>>()?;
-    let daemon = |id| match &stack {
-        AnyStack::Ours(stack) => stack.daemons(id).map(|all| all.cmand),
-        AnyStack::Distribution(stack) => stack.daemons(id).map(|all| all.corosync),
-    };
-    let (silence, view) = match &stack {
-        AnyStack::Ours(_) => ("node silent: node=3", "failed=3"),
-        AnyStack::Distribution(_) => ("A processor failed", "failed: 3"),
-    };
-    let membership = [daemon(SURVIVOR)?, daemon(SURVIVOR + 1)?];
-    let since = membership.each_ref().map(|daemon| daemon.position());
-    // What the kernels said of journals before this was of the mounts.
-    for (id, kernel) in (SURVIVOR..).zip(&kernels) {
-        let node = cluster.node(id);
-        node.sh(&format!("echo {MARK} >/dev/kmsg")).await?.ok()?;
-        let is_mark = |line: &str| line.ends_with(MARK);
-        kernel.wait_for_line(STEP_LIMIT, is_mark).await?;
+impl Site {
+    /// Injects a fault. Only a reboot takes time.
+    async fn inject(&self, victim: &Node, fault: Fault) -> Result<()> {
+        let (id, begun) = (victim.id(), Instant::now());
+        match fault {
+            Fault::SwitchedOff => victim.power_off().await,
+            Fault::PowerCut => {
+                for controller in &self.controllers {
+                    controller.kill(Signal::SIGSTOP as i32).await?;
+                }
+                victim.power_off().await
+            }
+            Fault::Hang => victim.pause().await,
+            Fault::Reboot => {
+                victim.reset().await?;
+                victim.wait_until_up().await?;
+                tokio::time::sleep_until(begun + REBOOT).await;
+                // The node may be fenced while its daemons start.
+                let _ = self.stack.start_on(id).await;
+                Ok(())
+            }
+            Fault::Crash => {
+                let daemon = match &self.stack {
+                    AnyStack::Ours(stack) => stack.daemons(id)?.cmand,
+                    AnyStack::Distribution(stack) => stack.daemons(id)?.corosync,
+                };
+                daemon.kill(Signal::SIGKILL as i32).await
+            }
+        }
     }
-    let marks: Vec<usize> = kernels.iter().map(Running::position).collect();
+}
 
+/// Measures until a survivor has replayed the victim's journal, and has written to its file.
+pub(super) async fn measure(sample: &mut StackSample<'_>, case: Case) -> Result<()> {
+    let site = start(sample).await?;
+    let cluster = std::sync::Arc::clone(&sample.cluster);
+    let victim = victim(&cluster);
+    let survivor = cluster.node(if victim.id() == 1 { 2 } else { 1 });
     await_mid_interval(&cluster).await?;
-    let cut = Instant::now();
-    cluster.node(VICTIM).power_off().await?;
-    let elapsed = || cut.elapsed().as_secs_f64();
-    let said = async |index: usize, words: &str| {
-        let has_words = |line: &str| line.contains(words);
-        let line = membership[index].wait_for_line_after(since[index], STEP_LIMIT, has_words);
-        line.await.map(|_| elapsed())
+    let begun = Instant::now();
+    let fault = async {
+        site.inject(victim, case.fault).await?;
+        std::future::pending().await
     };
-    // One survivor may learn it from the other.
-    let seen = async {
-        tokio::select! {
-            first = said(0, silence) => first,
-            second = said(1, silence) => second,
+    let write = async {
+        // A victim whose daemon has crashed may hand its locks over until it is switched off.
+        let is_cut = || {
+            cluster
+                .power_log()
+                .events()
+                .iter()
+                .any(|event| event.request.action.cuts_power())
+        };
+        while case.fault == Fault::Crash && !is_cut() {
+            pause_polling(begun).await;
         }
+        tokio::time::sleep(AFTER_HEARTBEAT).await;
+        let script = format!(
+            "echo alive | dd of={MOUNT}/load.{} conv=notrunc,fsync",
+            victim.name()
+        );
+        survivor
+            .run(program_of(&["sh", "-c", &script]), 3 * STEP_LIMIT)
+            .await?
+            .ok()
+            .map(drop)
     };
-    let recovered = async {
-        let of_space = format!("dlm: {}: dlm_recover ", GFS2_TOOLS.lockspace);
-        let is_end = |line: &str| line.contains(&of_space) && line.contains(" done: ");
-        kernels[0]
-            .wait_for_line_after(marks[0], STEP_LIMIT, is_end)
-            .await?;
-        anyhow::Ok(elapsed())
-    };
-    let replayed = async {
-        let is_end = |line: &str| line.contains("gfs2: ") && line.ends_with(": Done");
-        tokio::select! {
-            Ok(_) = kernels[0].wait_for_line_after(marks[0], STEP_LIMIT, is_end) => Ok(elapsed()),
-            Ok(_) = kernels[1].wait_for_line_after(marks[1], STEP_LIMIT, is_end) => Ok(elapsed()),
-            else => anyhow::bail!("nobody replayed the journal"),
-        }
-    };
-    let written = async {
-        let script = format!("echo alive | dd of={MOUNT}/load.n{VICTIM} conv=notrunc,fsync");
-        let program = program_of(&["sh", "-c", &script]);
-        survivor.run(program, 2 * STEP_LIMIT).await?.ok()?;
-        anyhow::Ok(elapsed())
-    };
-    let (seen, view, recovered, replayed, written) =
-        tokio::try_join!(seen, said(0, view), recovered, replayed, written)?;
-    let events = cluster.power_log().events();
-    let fenced = events.iter().find(|event| {
-        event.at >= cut && event.by.starts_with('n') && event.request.action.cuts_power()
-    });
-    let fenced = fenced
-        .context("the victim was not fenced")?
-        .at
-        .duration_since(cut)
-        .as_secs_f64();
+    tokio::select! {
+        result = fault => result,
+        result = write => result,
+    }?;
+    let took = begun.elapsed();
+    let has_replayed = survivor
+        .sh(&format!("dmesg | grep -q '{}'", GFS2_TOOLS.replayed))
+        .await?;
     ensure!(
-        fenced < written,
-        "written after {written} s, fenced after {fenced} s"
+        case.nodes > 2 || has_replayed.ok().is_ok(),
+        "written before a recovery"
     );
-    let times = [seen, view, fenced, recovered, replayed, written];
-    for (figure, time) in FIGURES.iter().zip(times) {
-        sample.add(figure.name, time)?;
-    }
-    Ok(())
+    sample.add(case.name, took.as_secs_f64())
 }

@@ -208,11 +208,6 @@ impl Sheet {
         Ok(())
     }
 
-    /// The latest sample of a figure.
-    pub(super) fn last(&self, module: Module, name: &'static str) -> Option<f64> {
-        self.samples.get(&(name, Side::of(module)))?.last().copied()
-    }
-
     /// The rows of all figures, in the order of their definition.
     ///
     /// # Errors

@@ -265,9 +265,19 @@ pub const ALL: &[Suite] = &[
     },
     Suite {
         name: "failover",
-        about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
+        about: "a GFS2 node fails, and real agents fence it; the peer is Debian's corosync and dlm_controld",
         figures: failover::FIGURES,
-        parts: &[Part::Failover, Part::Tolerance],
+        parts: &[
+            Part::Failover(failover::CASES[0]),
+            Part::Failover(failover::CASES[1]),
+            Part::Failover(failover::CASES[2]),
+            Part::Failover(failover::CASES[3]),
+            Part::Failover(failover::CASES[4]),
+            Part::Failover(failover::CASES[5]),
+            Part::Failover(failover::CASES[6]),
+            Part::Failover(failover::CASES[7]),
+            Part::Tolerance,
+        ],
     },
     Suite {
         name: "failover-witness",
@@ -389,7 +399,7 @@ enum Part {
     Recovery(recovery::Case),
     Plock(plock::Case),
     Gfs2(Files),
-    Failover,
+    Failover(failover::Case),
     Tolerance,
     Pacemaker(Timeout),
     Watchdog(watchdog::Case),
@@ -422,6 +432,7 @@ impl Part {
         matches!(self, Part::Gfs2(case) if case.is_variation())
             || matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
             || matches!(self, Part::TwoNodes(2))
+            || matches!(self, Part::Failover(case) if case != failover::CASES[0])
             || matches!(self, Part::Reservations(2..))
             || matches!(self, Part::Priorities(1..) | Part::PosixPriorities(1..))
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
@@ -453,7 +464,8 @@ impl Part {
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
             Part::Tolerance => "outages".to_owned(),
-            Part::Failover | Part::Pacemaker(Timeout::Default) => "power cut".to_owned(),
+            Part::Failover(case) => case.name.to_owned(),
+            Part::Pacemaker(Timeout::Default) => "power cut".to_owned(),
             Part::Pacemaker(Timeout::Equal) => "power cut, equal timeouts".to_owned(),
             Part::Cluster(nodes) | Part::Cpg(nodes) => {
                 format!("{nodes} nodes")
@@ -494,7 +506,8 @@ impl Part {
                 });
             }
             Part::Gfs2(case) => return Ok(case.spec(size)),
-            Part::Failover | Part::Tolerance | Part::TwoNodes(_) => {
+            Part::Failover(case) => return Ok(stacks::spec(size, case.nodes)),
+            Part::Tolerance | Part::TwoNodes(_) => {
                 return Ok(stacks::spec(size, 3));
             }
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
@@ -549,7 +562,7 @@ impl Part {
             Part::PosixPriorities(class) => Some(priorities::measure_posix(sample, class).await),
             Part::Images => Some(images::measure(sample).await),
             Part::Gfs2(case) => Some(case.measure(assets, sample).await),
-            Part::Failover => Some(failover::measure(sample).await),
+            Part::Failover(case) => Some(failover::measure(sample, case).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
             Part::Local
             | Part::Tolerance
@@ -578,7 +591,7 @@ impl Part {
             | Part::PosixPriorities(_)
             | Part::Gfs2(_)
             | Part::TwoNodes(_)
-            | Part::Failover
+            | Part::Failover(_)
             | Part::Tolerance
             | Part::Pacemaker(_)
             | Part::Watchdog(_)
@@ -724,7 +737,7 @@ async fn take(
             on_cluster(host, &name, &spec, block_port).await
         };
         let limit = tolerance::search(size, trial).await?;
-        return tolerance::record(sheet, module, limit);
+        return sheet.add(module, failover::SURVIVED, limit.as_secs_f64());
     }
     on_cluster(host, &name, &spec, async |cluster| {
         let mut stack = StackSample {

@@ -5,24 +5,23 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
 use anyhow::Result;
 use tokio::time::Instant;
 
 use super::failover;
-use super::failover::VICTIM;
-use super::figure::Sheet;
 use super::sample::Size;
 use super::stacks::StackSample;
 use crate::shared_fs::MOUNT;
-use crate::stack::Module;
 
 /// The range of the search: half and all of corosync's token plus consensus.
 const SHORTEST: Duration = Duration::from_secs(4);
 const LONGEST: Duration = Duration::from_secs(8);
 
+/// The node whose port is blocked.
+const VICTIM: u32 = 3;
+
 /// By this time after the start of an outage, both stacks have fenced a node that they evict.
-const FENCED_BY: Duration = Duration::from_secs(12);
+const FENCED_BY: Duration = Duration::from_secs(15);
 
 /// The in-tree module warns in this function when it sends to a node that was evicted, and GFS2 may
 /// then panic. The stock dlm_controld closes that connection before it stops the lockspace.
@@ -35,7 +34,7 @@ pub(super) async fn search(
 ) -> Result<Duration> {
     let mut survived = SHORTEST;
     let mut fatal = LONGEST;
-    for _ in 0..size.pick(6, 1) {
+    for _ in 0..size.pick(4, 1) {
         let length = (survived + fatal) / 2;
         let is_survived = match trial(length).await {
             Err(error) if format!("{error:#}").contains(SENT_TO_EVICTED_NODE) => false,
@@ -48,16 +47,6 @@ pub(super) async fn search(
         }
     }
     Ok((survived + fatal) / 2)
-}
-
-/// Adds the limit as a sample, which belongs to the last one of [`failover::measure`].
-pub(super) fn record(sheet: &mut Sheet, side: Module, limit: Duration) -> Result<()> {
-    let limit_s = limit.as_secs_f64();
-    let first_write_s = sheet
-        .last(side, failover::FIRST_WRITE)
-        .context("the power cut is measured first")?;
-    sheet.add(side, failover::SURVIVED, limit_s)?;
-    sheet.add(side, failover::EXCESS, first_write_s - limit_s)
 }
 
 /// Blocks the victim's switch port for this long, and returns whether no node is fenced.
@@ -103,7 +92,7 @@ mod tests {
     #[tokio::test]
     async fn a_message_to_an_evicted_node_counts_as_not_survived() {
         let limit = search_with("at dlm_midcomms_get_mhandle+0xa2/0x310 [dlm]").await;
-        assert_eq!(limit.unwrap().as_millis(), 5031);
+        assert_eq!(limit.unwrap().as_millis(), 5125);
     }
 
     #[tokio::test]

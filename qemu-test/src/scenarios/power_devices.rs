@@ -33,9 +33,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 5] = [
     ("/lab/outlet", include_str!("agents/outlet.sh")),
     ("/lab/device", include_str!("agents/device.sh")),
+    ("/lab/pdu", include_str!("../pdu.sh")),
     ("/lab/redfish.py", include_str!("agents/redfish.py")),
     ("/lab/bmc.emu", bmc::COMMANDS),
 ];

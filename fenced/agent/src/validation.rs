@@ -61,13 +61,14 @@ impl Validation<'_> {
             for (line, method) in self.methods(node) {
                 let errors = method.complaints(self.known).into_iter();
                 found.extend(errors.map(|message| Complaint::error(line, message)));
+                let mut of_method = method.warning(self.known);
                 for (call, _) in &method.calls {
                     let of_call = [
                         self.dump_senders(node, call),
                         self.proxmox_host(node, call),
                         self.timeout(call),
-                        method
-                            .warning(self.known)
+                        of_method
+                            .take()
                             .map(|text| Complaint::warning(0, text.to_owned())),
                     ];
                     found.extend(of_call.into_iter().flatten().map(|complaint| {

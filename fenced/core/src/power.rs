@@ -341,7 +341,7 @@ impl Debts {
             number: self.last_number,
             switch,
             only_reads: debt.attempts_left == 0,
-            is_node_running: activity.is_running && debt.attempts_left < ATTEMPTS,
+            is_node_running: activity.is_running && debt.failure.is_some(),
         }
     }
 

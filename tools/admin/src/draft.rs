@@ -34,6 +34,18 @@ pub(crate) const FIRST_VERSION: u32 = 1;
 /// A host pauses its guests for seconds during snapshots and migrations.
 const GUEST_DETECTION_MS: u32 = 10_000;
 
+/// Agents of clouds, which answer a query at once, but may need minutes to stop an instance.
+const CLOUD_AGENTS: [&str; 8] = [
+    "fence_aliyun",
+    "fence_aws",
+    "fence_azure_arm",
+    "fence_compute",
+    "fence_gce",
+    "fence_ibm_powervs",
+    "fence_ibm_vpc",
+    "fence_openstack",
+];
+
 /// Longer than the failover of an array's controller, and than iSCSI's default timeout of 120 s.
 const STORAGE_TIMEOUT_S: u32 = 180;
 
@@ -270,12 +282,13 @@ impl Settings {
         )
     }
 
-    /// Whether a pair's fencing takes about as long as a query of its devices. A device that needs
-    /// a longer timeout switches far more slowly than it answers, and no query has the `delay`.
+    /// Whether a pair's fencing takes about as long as a query of its devices. A cloud, or a device
+    /// that needs a longer timeout, switches far more slowly, and no query has the `delay`.
     fn has_tie_delay(&self, node_count: usize) -> bool {
         let mut options = self.options.iter().chain(&self.each);
+        let is_cloud = |agent: &str| CLOUD_AGENTS.iter().any(|name| agent.ends_with(name));
         node_count == 2
-            && self.agent.is_some()
+            && self.agent.as_deref().is_some_and(|agent| !is_cloud(agent))
             && self
                 .agent_timeout
                 .is_none_or(|seconds| seconds <= config::FENCE_TIMEOUT_S)

@@ -170,7 +170,7 @@ fn two_nodes_must_differ_in_an_option_that_selects_the_machine() {
     Cluster::of("fence_bmc", "", ["ip = 'a'", "ipaddr = 'b'"]).is_good();
     Cluster::of("fence_pdu", "plug = 1", ["ip = 'a'", "ip = 'b'"]).is_good();
     Cluster::of("fence_by_name", "", ["", ""]).is_good();
-    Cluster::of("fence_rcd_serial", "", ["", ""]).is_good();
+    Cluster::of("fence_rcd_serial", "", ["", ""]).has(Warning, "believed without a status");
 }
 
 #[test]

@@ -323,3 +323,20 @@ fn a_device_that_rejects_the_login_is_read_rarely_until_its_node_runs() {
         Some(Instant(RETRY_MS))
     );
 }
+
+#[test]
+fn a_guest_that_was_found_off_is_read_although_a_tie_has_kept_it_in_the_view() {
+    let mut lab = Lab::default();
+    lab.activity.is_being_fenced = true;
+    lab.activity.is_running = true;
+    let cut = Cut {
+        may_resume: true,
+        ..CUT
+    };
+    lab.feed(Input::SwitchingOff(switch(), cut));
+    lab.feed(Input::FoundOff(switch()));
+    assert!(!lab.jobs[0].is_node_running);
+    assert!(lab.finish(Err("off")));
+    lab.advance(RETRY_MS);
+    assert!(lab.jobs[0].is_node_running);
+}

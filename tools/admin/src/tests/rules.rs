@@ -387,4 +387,7 @@ fn a_new_pair_gets_a_tie_delay_for_its_measured_devices_unless_they_are_known_to
     assert_eq!(delay_ms(2, "--agent-timeout 120"), None);
     assert_eq!(delay_ms(2, "-o delay=5"), None);
     assert_eq!(delay_ms(3, ""), None);
+    let cloud = Lab::new();
+    cloud.ok(1, &init_line(2, "").replace("fence_x", "fence_aws"));
+    assert!(!cloud.machine(1).text(PATH).unwrap().contains("tie_delay"));
 }

@@ -30,7 +30,7 @@ use crate::env::{Env, trace};
 use crate::event::{Event, HolderStep, Update, WitnessStep};
 use crate::line::{DaemonKind, End, Line, News, Process};
 use crate::per_node::PerNode;
-use crate::racks::DeviceStep;
+use crate::racks::steps::DeviceStep;
 use crate::violation::{Violation, broken};
 use crate::{Feature, PlantedFault};
 

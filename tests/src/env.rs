@@ -22,6 +22,7 @@ use crate::features::Features;
 use crate::file::File;
 use crate::per_node::PerNode;
 use crate::plan::Plan;
+use crate::racks::steps::{Daemon, Step};
 use crate::summary::{Count, Summary};
 use crate::{Feature, Options, PlantedFault};
 
@@ -172,6 +173,19 @@ impl Env {
 
     pub(crate) fn after(&mut self, delay_ms: u64, event: Event) {
         self.at(self.now_ms + delay_ms, event);
+    }
+
+    /// Schedules a step of the shell of a fenced in a rack.
+    pub(crate) fn tell_rack(&mut self, (node, process): Daemon, delay_ms: u64, step: Step) {
+        let step = Box::new(step);
+        self.after(
+            delay_ms,
+            Event::Rack {
+                node,
+                process,
+                step,
+            },
+        );
     }
 
     pub(crate) fn at(&mut self, at_ms: u64, event: Event) {

@@ -158,10 +158,10 @@ pub(crate) enum Event {
     Rack {
         node: u32,
         process: u64,
-        step: Box<crate::racks::Step>,
+        step: Box<crate::racks::steps::Step>,
     },
     /// Something that happens in a rack, whatever the state of fenced.
-    Device(crate::racks::DeviceStep),
+    Device(crate::racks::steps::DeviceStep),
     /// An agent that has waited for its device reaches it.
     AgentConnects {
         node: u32,

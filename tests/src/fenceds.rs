@@ -21,7 +21,8 @@ use crate::env::{Env, trace};
 use crate::event::Event;
 use crate::line::{Ask, DaemonKind, End, Line, News, Process};
 use crate::per_node::PerNode;
-use crate::racks;
+use crate::racks::layout::readable;
+use crate::racks::steps::Step;
 use crate::summary::Count;
 use crate::violation::{Unrest, Violation, broken};
 use crate::{Feature, PlantedFault};
@@ -239,7 +240,7 @@ impl Fenceds {
             self.ask_cmand(env, node, ask);
         }
         if env.plan.has(Feature::Racks) {
-            racks::schedule(env, (node, process), 0, racks::Step::Monitor);
+            env.tell_rack((node, process), 0, Step::Monitor);
         }
     }
 
@@ -338,9 +339,7 @@ impl Fenceds {
             Output::Plug(plugs::Output::ReportOff(other)) => {
                 self.ask_cmand(env, node, Ask::ReportedOff(other))
             }
-            Output::Plug(question) => {
-                racks::schedule(env, (node, own.1), 0, racks::Step::Ask(question))
-            }
+            Output::Plug(question) => env.tell_rack((node, own.1), 0, Step::Ask(question)),
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {
@@ -494,7 +493,7 @@ fn fence_config(env: &Env, node: u32) -> Config {
         devices: env.plan.fence_devices(),
         yields_to: (1..node).map(NodeId).collect(),
         detection_ms: env.file_of(node).detection_ms,
-        readable: racks::readable(&env.plan),
+        readable: readable(env.plan.nodes, env.plan.fencing.rack.as_ref()),
         retry_ms_max: RETRY_MS_MAX,
         tie: tie_times(env),
         deputy_ms: env.file_of(node).answer_ms,

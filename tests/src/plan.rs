@@ -11,7 +11,7 @@ use kit::Random;
 use crate::features::Feature;
 use crate::features::Features;
 use crate::file::File;
-use crate::racks::Layout;
+use crate::racks::layout::Layout;
 
 /// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
 const SMALL: u32 = 8;

@@ -7,25 +7,24 @@
 mod agents;
 pub(crate) mod devices;
 pub(crate) mod layout;
+pub(crate) mod steps;
 
 use std::collections::BTreeMap;
 
 use fenced_core::node::Input;
-use fenced_core::power::{self, Job, Switch};
-use fenced_core::sequence::{Notice, Outcome, Role, Sequence, Task};
-use fenced_core::{BootId, Effect, Instant, NodeId, plugs};
+use fenced_core::power::{self, Switch};
+use fenced_core::sequence::{Notice, Role, Sequence, Task};
+use fenced_core::{BootId, Effect, Instant, NodeId, Outcome, plugs};
 use kit::Random;
 
-pub(crate) use self::agents::DeviceStep;
-use self::agents::{Action, Call};
-use self::devices::{Device, Devices};
-pub(crate) use self::layout::{Layout, readable};
+use self::devices::Devices;
+use self::layout::{Layout, readable};
+use self::steps::{Action, Call, Daemon, Device, Owner, Step};
 use crate::PlantedFault;
 use crate::cluster::Cluster;
 use crate::cmands::RACK_PROBES;
 use crate::env::Env;
 use crate::env::machine::boot_id;
-use crate::event::Event;
 use crate::line::DaemonKind;
 use crate::per_node::PerNode;
 use crate::plan::Plan;
@@ -34,41 +33,6 @@ use crate::violation::{Violation, broken};
 
 /// How long the end of an agent may take to be heard of, ms.
 const AFTER_MS: u64 = 2_000;
-
-/// A node, and the process of its fenced.
-type Daemon = (u32, u64);
-
-/// The part of fenced that waits for an agent or a probe.
-#[derive(Debug, Clone)]
-pub(crate) enum Owner {
-    Operation(u64),
-    Job(u64),
-    Read(Switch),
-    Probe(Switch),
-    Monitor { switch: Switch, began_ms: u64 },
-}
-
-/// Something that fenced's shell does.
-#[derive(Debug)]
-pub(crate) enum Step {
-    Ask(plugs::Output),
-    Pay(Job),
-    /// The periodic check.
-    Monitor,
-    Answer(Owner, Vec<Outcome>),
-}
-
-pub(crate) fn schedule(env: &mut Env, (node, process): Daemon, delay_ms: u64, step: Step) {
-    let step = Box::new(step);
-    env.after(
-        delay_ms,
-        Event::Rack {
-            node,
-            process,
-            step,
-        },
-    );
-}
 
 struct Operation {
     victim: NodeId,
@@ -203,8 +167,7 @@ impl Racks {
             }
             Task::Probe => self.probe(cluster, daemon, owner, (victim, boot))?,
             Task::Pause(pause_ms) => {
-                schedule(
-                    &mut cluster.env,
+                cluster.env.tell_rack(
                     daemon,
                     pause_ms,
                     Step::Answer(owner, vec![Outcome::Success]),
@@ -324,13 +287,14 @@ impl Racks {
             }
             Step::Monitor if cluster.env.mistake == Some(PlantedFault::DeviceUnchecked) => {}
             Step::Monitor => {
-                schedule(
-                    &mut cluster.env,
-                    daemon,
-                    self.layout.monitor_ms,
-                    Step::Monitor,
-                );
-                let switches = readable(&cluster.env.plan).into_keys();
+                cluster
+                    .env
+                    .tell_rack(daemon, self.layout.monitor_ms, Step::Monitor);
+                let switches = readable(
+                    cluster.env.plan.nodes,
+                    cluster.env.plan.fencing.rack.as_ref(),
+                )
+                .into_keys();
                 for switch in switches.filter(|switch| switch.node.0 != node) {
                     let owner = Owner::Monitor {
                         switch: switch.clone(),

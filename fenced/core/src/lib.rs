@@ -37,6 +37,7 @@
 
 pub mod domain;
 pub mod node;
+mod outcome;
 pub mod past;
 pub mod plugs;
 pub mod power;
@@ -66,5 +67,6 @@ pub use domain::State;
 pub use domain::TieWait;
 pub use domain::Wait;
 pub use node::Node;
+pub use outcome::Outcome;
 pub use run::RunId;
 pub use victim::Success;

@@ -6,6 +6,7 @@ mod clients;
 mod context;
 mod disks;
 mod io;
+pub mod order;
 mod published;
 mod reload;
 mod requests;
@@ -35,11 +36,9 @@ use crate::domain::Effect;
 use crate::domain::commands::Undelivered;
 use crate::plugs;
 use crate::plugs::Plugs;
-use crate::plugs::Rank;
 use crate::power;
 use crate::power::Debts;
 use crate::power::Sureties;
-use crate::sequence::Method;
 use crate::victim::How;
 use crate::wire::Message;
 use crate::wire::OWES_PROTOCOL;
@@ -51,16 +50,6 @@ pub const GROUP: &str = "fence:default";
 /// The error of an operation against a renamed node.
 const RENAMED: &str = "the node's id belongs to another machine in the new configuration, and \
                        no fence method is configured for that one yet; restart fenced";
-
-/// Why a method is skipped: its success was false.
-pub const REFUTED: &str = "skipped, because the node has kept running after this method reported \
-                           success; correct its plug, or run `fence_tool fence` to try it again";
-
-/// Why a method is skipped: its status was false.
-pub const WRONG_PLUG: &str = "skipped, because it has reported off while the node was running; \
-                              correct its plug or its host";
-
-const OUT_OF_TURN: &str = "skipped until this node's turn in the fence race";
 
 /// A fence daemon.
 #[derive(Debug)]
@@ -185,28 +174,6 @@ impl Node {
     /// The methods that have said "off" for a running node, and so must not be used.
     pub fn wrong_plugs(&self) -> impl Iterator<Item = &power::Switch> {
         self.parts.plugs.wrong()
-    }
-
-    /// Orders a node's methods for the next operation, and marks those that must be skipped.
-    pub fn arrange(&self, now: Instant, node: NodeId, methods: &mut [Method]) {
-        let plugs = &self.parts.plugs;
-        let switch = |method: &Method| power::Switch {
-            node,
-            method: method.name.clone(),
-        };
-        methods.sort_by_key(|method| plugs.rank(now, &switch(method)));
-        for method in methods {
-            let switch = switch(method);
-            if plugs.wrong().any(|wrong| *wrong == switch) {
-                method.end = Err(WRONG_PLUG);
-            } else if !method.is_watchdog && self.domain.is_refuted(node, method.index) {
-                // A watchdog cannot reset another machine, so it is used again.
-                method.end = Err(REFUTED);
-            } else if self.domain.is_out_of_turn(node) && plugs.rank(now, &switch) != Rank::SaidOff
-            {
-                method.end = Err(OUT_OF_TURN);
-            }
-        }
     }
 
     /// The failure of a client for which this daemon must keep running, if there is one.

@@ -27,8 +27,8 @@ use crate::Domain;
 use crate::Effect;
 use crate::Instant;
 use crate::NodeId;
+use crate::Outcome;
 use crate::power::Switch;
-use crate::sequence::Outcome;
 
 /// The pause between two checks of a method that is in doubt.
 pub const RECHECK_MS: u64 = 30_000;

@@ -14,6 +14,7 @@
 
 use crate::Instant;
 use crate::NodeId;
+use crate::Outcome;
 use crate::node::Input;
 use crate::plugs;
 use crate::power;
@@ -36,17 +37,6 @@ const STILL_ON: &str = "the device still reports on after the off action; check 
 
 const STILL_ALIVE: &str = "the agent reported success, but the node still answers heartbeats; \
                            check that the plug belongs to the node";
-
-/// The result of an agent, or of another [`Task`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    /// It has succeeded. Of a status or a probe: the node is on.
-    Success,
-    /// Of a status or a probe: the node is off. Of an "off": it was off already.
-    Off,
-    /// It has failed with this error, which has no secrets.
-    Failure(String),
-}
 
 /// The part of a step in its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use fenced_client::Why;
 use fenced_client::WrongPlug;
 use fenced_core::NodeId;
 use fenced_core::domain::commands::Undelivered;
-use fenced_core::node::REFUTED;
-use fenced_core::node::WRONG_PLUG;
+use fenced_core::node::order::REFUTED;
+use fenced_core::node::order::WRONG_PLUG;
 use fenced_core::past::Entry;
 use watchdog_core::Terms;
 

@@ -7,7 +7,7 @@ use fenced_core::power::{Output, Switch};
 use crate::Feature;
 use crate::env::Env;
 use crate::event::Event;
-use crate::racks;
+use crate::racks::steps::Step;
 
 /// The one power method that each simulated node has.
 pub(crate) fn switch(victim: u32) -> Switch {
@@ -21,7 +21,7 @@ pub(super) fn execute(env: &mut Env, node: u32, process: u64, output: Output) {
     match output {
         Output::Start(job) if env.plan.has(Feature::Racks) => {
             env.machines[node].power_jobs.insert((process, job.number));
-            racks::schedule(env, (node, process), 0, racks::Step::Pay(job));
+            env.tell_rack((node, process), 0, Step::Pay(job));
         }
         Output::Start(job) => {
             env.machines[node].power_jobs.insert((process, job.number));

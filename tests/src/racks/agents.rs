@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The runs of agents against a rack, and what they do to its machines.
 
-use std::collections::VecDeque;
+use fenced_core::Outcome;
 
-use fenced_core::sequence::Outcome;
-
-use super::devices::Device;
-use super::{Daemon, Owner, Racks, Step, schedule};
+use super::Racks;
+use super::steps::{Action, Call, Device, DeviceStep, Owner, Step};
 use crate::cluster::Cluster;
 use crate::env::machine::CHECK_MS;
 use crate::env::trace;
@@ -18,49 +16,12 @@ use crate::violation::{Violation, broken};
 /// How soon a manager restarts a machine, ms.
 const RESTART_MS: u64 = 200;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
-    Status,
-    Off,
-    On,
-}
-
-/// One agent for each of several devices, one after the other.
-#[derive(Debug)]
-pub(crate) struct Call {
-    pub(super) daemon: Daemon,
-    pub(super) owner: Owner,
-    pub(super) victim: u32,
-    pub(super) action: Action,
-    /// The devices that have not answered yet.
-    pub(super) devices: VecDeque<Device>,
-    pub(super) timeout_ms: u64,
-    pub(super) outcomes: Vec<Outcome>,
-}
-
-/// An event in a rack.
-#[derive(Debug)]
-pub(crate) enum DeviceStep {
-    /// The next device of a call gets its request.
-    Request(Box<Call>),
-    /// A device switches a machine, even if the sender is dead.
-    Switch {
-        victim: u32,
-        device: Device,
-        is_on: bool,
-    },
-    /// The operator looks at a device that was switched off.
-    Inspect(u32, Device),
-    /// cmand answers the probe with this number.
-    Probed(u64, bool),
-}
-
 impl Racks {
     /// Starts the next agent of a call, or returns the outcomes of all.
     pub(super) fn continue_call(&self, cluster: &mut Cluster, call: Call, delay_ms: u64) {
         let Some(&device) = call.devices.front() else {
             let step = Step::Answer(call.owner, call.outcomes);
-            return schedule(&mut cluster.env, call.daemon, delay_ms, step);
+            return cluster.env.tell_rack(call.daemon, delay_ms, step);
         };
         let login_ms = self.machines[call.victim]
             .speed(device)
@@ -92,12 +53,9 @@ impl Racks {
                     } else {
                         Outcome::Off
                     };
-                    schedule(
-                        &mut cluster.env,
-                        daemon,
-                        0,
-                        Step::Answer(owner, vec![outcome]),
-                    );
+                    cluster
+                        .env
+                        .tell_rack(daemon, 0, Step::Answer(owner, vec![outcome]));
                 }
             }
         }

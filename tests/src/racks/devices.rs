@@ -5,14 +5,8 @@ use std::collections::BTreeSet;
 
 use kit::Random;
 
+use super::steps::Device;
 use crate::env::machine::Machine;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Device {
-    Controller,
-    Left,
-    Right,
-}
 
 /// How long a device takes, ms.
 #[derive(Debug, Clone, Copy, Default)]

@@ -9,8 +9,7 @@ use fenced_core::power::Switch;
 use fenced_core::sequence::{End, Method, Role, Step};
 use kit::Random;
 
-use super::devices::Device;
-use crate::plan::Plan;
+use super::steps::Device;
 
 /// A method's name, and its devices.
 pub(crate) type Wiring = (&'static str, &'static [Device]);
@@ -89,11 +88,11 @@ impl Layout {
 }
 
 /// The methods of all nodes. Each node's first one has `ask_early`.
-pub(crate) fn readable(plan: &Plan) -> BTreeMap<Switch, Readable> {
+pub(crate) fn readable(nodes: u32, layout: Option<&Layout>) -> BTreeMap<Switch, Readable> {
     let mut readable = BTreeMap::new();
-    let methods = plan.fencing.rack.iter().flat_map(|layout| &layout.methods);
+    let methods = layout.iter().flat_map(|layout| &layout.methods);
     for (index, (name, _)) in (0..).zip(methods) {
-        for node in (1..=plan.nodes).map(NodeId) {
+        for node in (1..=nodes).map(NodeId) {
             let switch = Switch {
                 node,
                 method: (*name).to_owned(),

@@ -11,8 +11,9 @@ use kit::Random;
 
 use super::*;
 use crate::fenceds::tie_times;
-use crate::racks::devices::{Device, Devices, Speed};
+use crate::racks::devices::{Devices, Speed};
 use crate::racks::layout::{CONTROLLER, Layout, PDUS, Wiring};
+use crate::racks::steps::{Device, DeviceStep};
 
 const TIMEOUT_MS: u64 = 30_000;
 
@@ -96,7 +97,7 @@ impl Trial {
             cluster.env.now_ms = cluster.env.now_ms.max(slot.at_ms);
             let is_operator = matches!(
                 event,
-                Event::Operator { .. } | Event::Device(crate::racks::DeviceStep::Inspect(..))
+                Event::Operator { .. } | Event::Device(DeviceStep::Inspect(..))
             );
             if let Some(until) = cluster.paused_until(&event) {
                 cluster.env.events.postpone(slot, until, event);

@@ -115,6 +115,12 @@ pub(super) fn victim(cluster: &Cluster) -> &Node {
     cluster.node(if cluster.nodes().len() == 2 { 1 } else { 3 })
 }
 
+/// Whether a fence device has switched any node off.
+pub(super) fn has_cut_power(cluster: &Cluster) -> bool {
+    let events = cluster.power_log().events();
+    events.iter().any(|event| event.request.action.cuts_power())
+}
+
 /// A stack under load.
 pub(super) struct Site {
     stack: AnyStack,
@@ -293,14 +299,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>, case: Case) -> Result<
     };
     let write = async {
         // A victim whose daemon has crashed may hand its locks over until it is switched off.
-        let is_cut = || {
-            cluster
-                .power_log()
-                .events()
-                .iter()
-                .any(|event| event.request.action.cuts_power())
-        };
-        while case.fault == Fault::Crash && !is_cut() {
+        while case.fault == Fault::Crash && !has_cut_power(&cluster) {
             pause_polling(begun).await;
         }
         tokio::time::sleep(AFTER_HEARTBEAT).await;

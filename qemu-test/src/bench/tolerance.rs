@@ -20,8 +20,8 @@ const LONGEST: Duration = Duration::from_secs(8);
 /// The node whose port is blocked.
 const VICTIM: u32 = 3;
 
-/// By this time after the start of an outage, both stacks have fenced a node that they evict.
-const FENCED_BY: Duration = Duration::from_secs(15);
+/// By this time after the start of an outage, both stacks have evicted a node, if they do.
+const EVICTED_BY: Duration = Duration::from_secs(15);
 
 /// The in-tree module warns in this function when it sends to a node that was evicted, and GFS2 may
 /// then panic. The stock dlm_controld closes that connection before it stops the lockspace.
@@ -60,15 +60,15 @@ pub(super) async fn survives(sample: &StackSample<'_>, length: Duration) -> Resu
     }
     tokio::time::sleep(length).await;
     cluster.switch().heal_all();
-    tokio::time::sleep_until(began + FENCED_BY).await;
+    tokio::time::sleep_until(began + EVICTED_BY).await;
 
-    let events = cluster.power_log().events();
-    let mut actions = events.iter().map(|event| event.request.action);
-    if actions.any(|action| action.cuts_power()) {
+    // A node that is evicted late cannot write, and loses its power during the attempt.
+    let write = format!("echo alive | dd of={MOUNT}/load.n1 conv=notrunc,fsync");
+    let written = cluster.node(VICTIM).sh(&write).await;
+    if failover::has_cut_power(cluster) {
         return Ok(false);
     }
-    let write = format!("echo alive | dd of={MOUNT}/load.n1 conv=notrunc,fsync");
-    cluster.node(VICTIM).sh(&write).await?.ok()?;
+    written?.ok()?;
     Ok(true)
 }
 

@@ -4,9 +4,9 @@
 # /lab/fault names the device's fault. The scenario boots the machine.
 cut() {
 	# A client repeats a command whose answer is slow.
-	[ "$(cat /lab/outlet.state)" = on ] || return 0
-	/lab/off n3
-	echo off >/lab/outlet.state
+	flock /lab/outlet.lock sh -c '[ "$(cat /lab/outlet.state)" = on ] || exit 0
+		/lab/off n3
+		echo off >/lab/outlet.state'
 }
 case $1:$(cat /lab/fault) in
 get:*) cat /lab/outlet.state ;;

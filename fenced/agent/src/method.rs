@@ -286,7 +286,8 @@ impl Method {
         };
         let supplies = self.supplies(known);
         let (controllers, outlets): (Vec<_>, Vec<_>) = supplies.iter().partition(is_controller);
-        let (controller, outlet) = (&controllers.first()?.device, &outlets.first()?.device);
+        let controller = &controllers.first()?.device;
+        let outlet = &outlets.first()?.device;
         Some(format!(
             "method {}: device {controller} is the node's controller, and would lose its power \
              with device {outlet}; give the controller a method of its own",

@@ -221,7 +221,8 @@ impl Running {
         room: usize,
         limit: Duration,
     ) -> io::Result<Self> {
-        let (agent, runtime) = (agent.to_owned(), Handle::current());
+        let agent = agent.to_owned();
+        let runtime = Handle::current();
         let (sender, started) = oneshot::channel();
         thread::Builder::new().spawn(move || {
             let _context = runtime.enter();

@@ -330,7 +330,8 @@ impl Plugs {
         let mut out = Vec::new();
         let mut off = BTreeSet::new();
         for (switch, plug) in &mut self.all {
-            let (node, is_late) = (switch.node, self.late.contains(&switch.node));
+            let node = switch.node;
+            let is_late = self.late.contains(&node);
             let boot = domain.member_boot(node);
             let pending = domain.boot_of(node).or(boot.filter(|_| is_late));
             plug.evidence

@@ -433,7 +433,8 @@ impl Sequence {
             };
             return self.succeed(Some(cut_off));
         }
-        let (switch, found_off) = (self.switch(), self.found_off);
+        let switch = self.switch();
+        let found_off = self.found_off;
         self.tell(Input::Plug(plugs::Input::Succeeded { switch, found_off }));
         self.probe()
     }

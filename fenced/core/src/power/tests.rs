@@ -271,7 +271,8 @@ fn the_lowest_other_daemon_pays_for_one_that_has_left_after_the_announced_time()
 #[test]
 fn a_daemon_without_quorum_pays_unless_the_debt_is_paid_acknowledged_or_old() {
     let pays = |age_ms, change: fn(&mut Sureties)| {
-        let (mut lab, mut sureties) = (Lab::default(), surety(4));
+        let mut lab = Lab::default();
+        let mut sureties = surety(4);
         change(&mut sureties);
         lab.advance(age_ms);
         sureties.handle_lost_quorum(lab.now, &mut lab.debts);
@@ -290,7 +291,8 @@ fn a_daemon_without_quorum_pays_unless_the_debt_is_paid_acknowledged_or_old() {
 
 #[test]
 fn debts_are_announced_for_each_off_for_each_new_daemon_and_when_they_are_paid() {
-    let (mut lab, mut sureties) = (Lab::switching_off(), Sureties::new(NodeId(1)));
+    let mut lab = Lab::switching_off();
+    let mut sureties = Sureties::new(NodeId(1));
     let first = sureties.poll(&lab.debts);
     assert!(first.is_some() && sureties.poll(&lab.debts).is_none());
     sureties.note_switching_off();

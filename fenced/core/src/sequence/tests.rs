@@ -37,7 +37,8 @@ impl Trace {
     /// `answer` gets each task and the time. Without an answer, agents work and the node is silent.
     fn of(methods: Vec<Method>, mut answer: impl FnMut(&Task, u64) -> Option<Outcome>) -> Self {
         let mut sequence = Sequence::new(NodeId(2), methods.clone());
-        let (mut trace, mut outcome) = (Self::default(), Outcome::Success);
+        let mut trace = Self::default();
+        let mut outcome = Outcome::Success;
         while !matches!(trace.tasks.last(), Some(Task::Finish(_))) {
             assert!(trace.tasks.len() < 100);
             let (notices, task) = sequence.advance(Instant(trace.took_ms), outcome);

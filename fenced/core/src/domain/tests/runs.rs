@@ -272,7 +272,8 @@ fn a_wrong_password_costs_two_logins_a_minute_and_every_daemon_gets_its_turn() {
     (1..=5).for_each(|node| bus.daemon_join(node));
     bus.run();
     bus.kill(5);
-    let (victim, mut logins) = (NodeId(5), Vec::new());
+    let victim = NodeId(5);
+    let mut logins = Vec::new();
     let mut second = |bus: &mut Bus| {
         for (by, _) in std::mem::take(&mut bus.fenced) {
             let run = bus.runs[&(by, victim)];

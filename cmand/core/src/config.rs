@@ -305,7 +305,7 @@ impl Config {
     }
 
     /// Joiners are admitted when the set of them was the same for this long, so
-    /// that nodes started together come in one view.
+    /// that nodes started together come in one view. The last configured node does not wait.
     #[must_use]
     pub fn settle_ms(&self) -> u64 {
         (self.interval_ms() * 2).min(self.short_interval_ms() * 4)

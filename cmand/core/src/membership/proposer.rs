@@ -302,7 +302,9 @@ fn settle_ms(state: &State, peers: Peers, next: &[Member]) -> u64 {
         config.is_peer(member.node) && silent_ms >= config.short_interval_ms() * 3
     };
     if dropped().next().is_none() && next.len() > state.members().count() {
-        config.settle_ms()
+        // A bootstrap also waits for the nodes of a running cluster that its file does not list.
+        let is_complete = state.view.is_some() && next.len() == config.nodes.len();
+        if is_complete { 0 } else { config.settle_ms() }
     } else if dropped().any(|old| !has_ended(old) && may_return(old)) {
         config.detection_ms
     } else if next.iter().any(is_late) {

@@ -34,6 +34,7 @@ mod protocols;
 mod recount;
 mod recount_seeds;
 mod reported_off;
+mod restarts;
 mod rounds;
 mod scenarios;
 mod seeds;

@@ -6,6 +6,11 @@
 //! it is alive. It then replaces a current incarnation that has gone quiet, and is rejected if the
 //! current one keeps answering.
 //!
+//! A machine that has rebooted sends nothing from its old boot. So the rival waits while the
+//! current incarnation sends heartbeats, even if they answer nothing. For example, a restored
+//! backup of n3 boots beside n3 and takes over its address. The original then hears nobody, but
+//! still runs. Admitting the copy would tell fenced that n3 has rebooted, and needs no fencing.
+//!
 //! A death notice ([`crate::seal::Keys::last_word`]) retires an incarnation at once and for good.
 //! cmand leaves the notices with a helper process and with the kernel module, which send them only
 //! after the kernel has closed the daemon's files.
@@ -100,6 +105,11 @@ impl Session {
 
     pub(super) fn heartbeat_at(&self) -> Option<Instant> {
         (self.time > 0).then_some(self.came_at)
+    }
+
+    /// Whether two of its heartbeats in a row are missing.
+    fn is_quiet(&self, env: Env) -> bool {
+        env.now.since(self.came_at) > env.config.stopped_ms()
     }
 
     pub(super) fn links(&self) -> &BTreeMap<LinkId, Link> {
@@ -306,11 +316,13 @@ impl Sessions {
         if !is_proof(env, beat) {
             return Ruling::Undecided;
         }
-        let since = *rival.alive_since.get_or_insert(env.now);
+        rival.alive_since.get_or_insert(env.now);
         if is_reachable && rival.are_both_alive {
             return Ruling::Duplicate;
         }
-        if is_reachable && env.now.since(since) < env.config.interval_ms() * 2 {
+        // Heartbeats of an incarnation without any proof may be replayed.
+        let still_runs = |current: &Session| !current.is_closed && !current.is_quiet(env);
+        if is_proven && self.current.as_ref().is_some_and(still_runs) {
             return Ruling::Undecided;
         }
         let new = self.rival.take().map(|rival| rival.session);
@@ -326,8 +338,7 @@ impl Sessions {
     /// costs the live one a quarter of its proofs, and a restarted node waits for three heartbeats.
     pub(super) fn echo(&self, env: Env, serial: u64) -> Option<(Incarnation, u64)> {
         let current = self.current()?;
-        let is_quiet = env.now.since(current.came_at) > env.config.interval_ms() * 2;
-        let may_yield = is_quiet || serial.is_multiple_of(RIVAL_BEATS);
+        let may_yield = current.is_quiet(env) || serial.is_multiple_of(RIVAL_BEATS);
         let rival = self.rival.as_ref().map(|rival| &rival.session);
         let rival = rival.filter(|rival| may_yield && rival.came_at >= current.came_at);
         let echoed = rival.unwrap_or(current);

@@ -320,7 +320,6 @@ impl Membership {
         beat: &Heartbeat,
     ) -> Option<Transition> {
         let (state, from, now) = (&mut self.state, origin.node, cx.peers.now);
-        state.barred.report(from, beat.boot, cx.out);
         state.mismatches.note_match(cx.peers, from);
         // `quorum unblock` spreads among the nodes that wait, and ends with any view.
         state.skips_wait =
@@ -656,8 +655,10 @@ impl Membership {
         }
     }
 
-    /// Handles a proof from any incarnation, and returns whether it refutes a fencing result.
+    /// Handles a proof from any incarnation, even an expelled one, and returns whether it refutes a
+    /// fencing result.
     pub(crate) fn note_proof(&mut self, node: NodeId, beat: &Heartbeat, out: &mut Output) -> bool {
+        self.state.barred.report(node, beat.boot, out);
         self.state.tie.refute(node, beat, out)
     }
 

@@ -143,16 +143,14 @@ async fn cut_off(cluster: &Cluster, stack: &Stack) -> Result<()> {
     for id in [1, 2] {
         cluster.node(id).sh(WRITE).await?.ok()?;
     }
-    // Heard again, it is kept out, and registers no key. Its daemons end at the first answer, so
-    // only the node that gives that is sure to hear it.
+    // When the partition heals, it is barred from rejoining, and registers no key.
     let cmand = stack.daemons(1)?.cmand;
     let since = cmand.position();
-    cluster.switch().heal(CUT, 1);
+    cluster.switch().heal_all();
     let is_kept_out = |line: &str| line.contains("fabric-fenced node is barred");
     cmand
         .wait_for_line_after(since, STEP_LIMIT, is_kept_out)
         .await?;
-    cluster.switch().heal_all();
     have_keys(cluster, &[1, 2]).await
 }
 

@@ -263,3 +263,22 @@ fn a_member_that_is_kept_out_is_one_no_longer() {
         assert_eq!(lines.count(), 1, "{told:?}");
     }
 }
+
+#[test]
+fn a_barred_node_is_reported_even_if_it_is_expelled_before_its_first_proof() {
+    let mut cluster = whole(3);
+    cluster.isolate(3);
+    cluster.run(3000);
+    keep_out(&mut cluster, &[1, 2], Some(3));
+    let heal = |cluster: &mut Cluster, peer| {
+        cluster.cut.remove(&(NodeId(3), NodeId(peer)));
+        cluster.cut.remove(&(NodeId(peer), NodeId(3)));
+        cluster.run(1000);
+    };
+    heal(&mut cluster, 2);
+    assert_eq!(cluster.history.expelled, [NodeId(3)]);
+    heal(&mut cluster, 1);
+    let log = cluster.history.logged(1);
+    let lines = log.iter().filter(|line| line.contains("is barred"));
+    assert_eq!(lines.count(), 1, "{log:?}");
+}

@@ -270,7 +270,7 @@ impl Evidence {
             }
         }
         for (node, dead) in &self.connections {
-            if peers.is_reachable(*node) {
+            if peers.is_reachable(*node) && !peers.has_missed(*node) {
                 all.push(Warning::DlmConnectionDead {
                     node: config.named(*node),
                     dead_s: now.since(dead.since) / 1000,

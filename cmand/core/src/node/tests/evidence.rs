@@ -181,6 +181,17 @@ fn of_two_without_a_lock_wire_one_goes_and_the_one_with_two_dead_wires_first() {
 }
 
 #[test]
+fn the_connection_to_a_node_without_heartbeats_gets_no_warning_of_its_own() {
+    let mut ward = Ward::new(3);
+    ward.wires = vec![(1, 2)];
+    ward.run(2 * ASK_MS);
+    assert!(ward.troubles(1).contains("DLM connection"));
+    ward.cluster.crash(NodeId(2));
+    ward.cluster.run(DETECTION_MS / 4);
+    assert!(!ward.troubles(1).contains("DLM connection"));
+}
+
+#[test]
 fn two_nodes_with_a_dead_lock_wire_stay_and_say_so() {
     let mut ward = Ward::new(2);
     ward.wires = vec![(1, 2), (2, 1)];

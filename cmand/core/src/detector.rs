@@ -11,7 +11,9 @@
 //!
 //! In the last heartbeat interval before its timeout, a peer is *overdue*. It then gets frequent
 //! extra heartbeats, the *reminders*, and answers each one at once. An outage that ends just before
-//! the timeout is therefore survived, and an idle cluster sends nothing extra.
+//! the timeout is therefore survived, and an idle cluster sends nothing extra. Reminders continue
+//! during a tie. If the fence devices return with the network, the two nodes then hear each other
+//! before their waiting agents can switch both off.
 //!
 //! fenced can *report a node as off*. Until its next proof, that node times out after two heartbeat
 //! intervals. To get such evidence early, fenced is told which members have missed a heartbeat.
@@ -164,17 +166,20 @@ impl Detector {
         self.schedule.deadline(config, self.oldest_proof())
     }
 
-    /// When the next reminders are due, unless a proof arrives first.
-    pub(crate) fn reminder_at(&self, config: &Config) -> Option<Instant> {
-        let overdue_at = self.oldest_proof()?.after(config.overdue_ms());
+    /// When the next reminders are due, unless a proof arrives first. `tied` is the peer of a tie.
+    pub(crate) fn reminder_at(&self, config: &Config, tied: Option<NodeId>) -> Option<Instant> {
+        let of_tied = tied.and_then(|node| self.records.get(&node)?.proven_at());
+        let oldest = self.oldest_proof().into_iter().chain(of_tied).min()?;
+        let overdue_at = oldest.after(config.overdue_ms());
         Some(overdue_at.max(self.reminded_at.after(config.reminder_ms())))
     }
 
     /// Returns the overdue peers, to which the caller must send a heartbeat.
-    pub(crate) fn remind(&mut self, env: Env) -> Vec<NodeId> {
+    pub(crate) fn remind(&mut self, env: Env, tied: Option<NodeId>) -> Vec<NodeId> {
         self.reminded_at = env.now;
         let records = self.records.iter();
-        let overdue = records.filter(|(_, record)| record.needs_reminder(env));
+        let overdue =
+            records.filter(|(node, record)| record.needs_reminder(env, tied == Some(**node)));
         overdue.map(|(node, _)| *node).collect()
     }
 

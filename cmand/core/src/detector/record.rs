@@ -231,11 +231,12 @@ impl Record {
         self.gap_at.is_some_and(|at| now.since(at) < memory_ms)
     }
 
-    /// Whether the peer is about to time out, in its first outage of late. With reminders, a peer
-    /// that loses most packets all the time would stay a member, and slow everybody down.
-    pub(super) fn needs_reminder(&self, env: Env) -> bool {
+    /// Whether the peer is about to time out or to be fenced in a tie, in its first outage of late.
+    /// With reminders, a peer that loses most packets all the time would stay a member, and slow
+    /// everybody down.
+    pub(crate) fn needs_reminder(&self, env: Env, is_tied: bool) -> bool {
         let is_overdue = self.silent_ms(env.now) >= Some(env.config.overdue_ms());
-        is_overdue && self.reachable(env).is_some() && !self.had_gap(env)
+        is_overdue && (is_tied || self.reachable(env).is_some()) && !self.had_gap(env)
     }
 
     pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {

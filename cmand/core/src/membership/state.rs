@@ -419,6 +419,11 @@ impl State {
         }
     }
 
+    /// The peer of the tie that fenced was told of.
+    pub(crate) fn tied(&self) -> Option<NodeId> {
+        self.tie.awaited()
+    }
+
     /// The tie that fencing could resolve. A leaving node has none: its leave may already be
     /// delivered, and the other node may have continued.
     pub(super) fn current_tie(&self, peers: Peers) -> Option<Tie> {

@@ -217,11 +217,13 @@ impl Core {
             out.count(&Event::PacketDropped { reason });
             return Review::Due;
         }
+        // The reminders end with the tie, so the peer needs one more heartbeat to end its own.
+        let ends_tie = state.tied() == Some(node) && record.needs_reminder(env, true);
         let has_news = record.note_proof(env, from, beat, recency.is_ge(), out);
         let contact = self.peers(now).contact(node);
         let has_link_news = self.transport.note_proof(env, from, beat, contact, out);
         // Each link delivers a copy of a reminder, and only the first is answered.
-        if has_link_news || recency.is_gt() && is_reminder(env, beat) {
+        if has_link_news || ends_tie || recency.is_gt() && is_reminder(env, beat) {
             self.send_heartbeat(now, node, self.heartbeat(now), None, out);
         }
         if recency.is_gt() && self.peers(now).pacesetter() == Some(node) {

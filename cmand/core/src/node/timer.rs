@@ -75,7 +75,10 @@ impl Core {
             });
         }
         if self.is_due(Timer::Reminder, now) {
-            for node in self.detector.remind(self.config.at(now)) {
+            for node in self
+                .detector
+                .remind(self.config.at(now), self.state().tied())
+            {
                 self.send_heartbeat(now, node, self.heartbeat(now), None, out);
             }
         }
@@ -158,7 +161,7 @@ impl Core {
             Timer::Outbox => sender.needs_flush().then_some(detector.input_at()),
             Timer::Stable => self.state().order()?.tell_at(),
             Timer::Heartbeat => Some(detector.heartbeat_at(&self.config)),
-            Timer::Reminder => detector.reminder_at(&self.config),
+            Timer::Reminder => detector.reminder_at(&self.config, self.state().tied()),
             Timer::Resend => self.retransmit_at,
             Timer::Silence => detector.silence_at(&self.config),
             Timer::Probe => detector.probe_at(&self.config),

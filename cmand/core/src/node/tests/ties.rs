@@ -117,6 +117,21 @@ fn a_cut_heals_and_what_is_fenced_later_counts_for_nothing() {
     assert!(cluster.is_whole());
 }
 
+/// An agent that has waited for the same network needs longer for its login and its request.
+#[test]
+fn both_nodes_end_their_tie_as_soon_as_the_network_returns() {
+    for outage_ms in (2000..2125).step_by(10) {
+        let mut cluster = whole(&[1, 1], Ties::Fencing);
+        cluster.isolate(1);
+        cluster.run(outage_ms);
+        assert!(tie(&cluster, 1).is_some() && tie(&cluster, 2).is_some());
+        cluster.heal();
+        let has_ended = |cluster: &Cluster| tie(cluster, 1).or(tie(cluster, 2)).is_none();
+        let took_ms = cluster.run_until(1000, has_ended).unwrap();
+        assert!(took_ms <= DETECTION_MS / 32, "{outage_ms}: {took_ms} ms");
+    }
+}
+
 #[test]
 fn a_node_that_boots_again_before_it_is_fenced_is_another_incarnation() {
     let mut cluster = whole(&[1, 1], Ties::Fencing);
@@ -256,6 +271,8 @@ fn a_fenced_node_that_answers_before_the_view_is_decided_was_not_fenced() {
     cluster.nodes.get_mut(&NodeId(3)).unwrap().paused_until = Some(until);
     cluster.run(1);
     confirm(&mut cluster, 1, &told, Some(0));
+    // Only the echo of a later heartbeat refutes it, so the earlier ones must be lost.
+    cluster.run(20);
     cluster.cut.clear();
     cluster.run(DETECTION_MS / 4 + 50);
     let log = cluster.history.logged(1);

@@ -16,6 +16,8 @@
 //!    machine. The status is then only read, and the debt is reported until the device is on.
 //! 5. The same holds for a device that calls a suspended guest "off", until its agent reports that
 //!    it has switched the guest off. An `on` would otherwise resume a boot that counts as fenced.
+//!    A guest that runs when its fencing is cancelled is not suspended: if it goes off, the
+//!    cancelled `off` was the cause.
 
 mod sureties;
 
@@ -143,6 +145,8 @@ struct Debt {
     attempts_left: u32,
     /// It gets its attempts when the method has switched the devices off.
     is_withheld: bool,
+    /// The node was running after a cancelled `off`, which may still be carried out.
+    was_spared: bool,
     /// See [`Cut::is_transferable`].
     is_transferable: bool,
     /// The earliest start of the next job.
@@ -163,6 +167,7 @@ impl Debt {
             off_ms,
             attempts_left,
             is_withheld: false,
+            was_spared: false,
             is_transferable: false,
             not_before: Instant::default(),
             running: None,
@@ -173,9 +178,21 @@ impl Debt {
 
     fn confirm(&mut self, now: Instant) {
         self.is_confirmed = true;
+        self.was_spared = false;
         if !self.overlaps_earlier_off {
             self.late_off_until = now;
         }
+    }
+
+    fn release(&mut self) {
+        if std::mem::take(&mut self.is_withheld) {
+            self.attempts_left = ATTEMPTS;
+        }
+    }
+
+    fn note_spared(&mut self) {
+        self.was_spared = true;
+        self.release();
     }
 
     fn owed(&self, switch: &Switch) -> Owed {
@@ -228,6 +245,9 @@ impl Debts {
                 debt.is_withheld = cut.may_resume;
                 debt.is_transferable = cut.is_transferable;
                 if let Some(earlier) = self.all.get(&switch) {
+                    if earlier.was_spared && earlier.attempts_left > 0 {
+                        debt.note_spared();
+                    }
                     debt.overlaps_earlier_off = now < earlier.late_off_until;
                     debt.late_off_until = debt.late_off_until.max(earlier.late_off_until);
                 }
@@ -237,9 +257,7 @@ impl Debts {
             Input::Off(switch) => {
                 let debt = self.all.get_mut(&switch)?;
                 debt.confirm(now);
-                if std::mem::take(&mut debt.is_withheld) {
-                    debt.attempts_left = ATTEMPTS;
-                }
+                debt.release();
             }
             Input::FoundOff(switch) => self.all.get_mut(&switch)?.confirm(now),
             Input::Ended(number, result) => self.finish(now, number, result.is_ok(), result),
@@ -328,6 +346,9 @@ impl Debts {
 
     fn start(&mut self, now: Instant, switch: Switch, activity: Activity) -> Job {
         let debt = self.all.get_mut(&switch).expect("it is due");
+        if activity.is_running && !debt.is_confirmed && now < debt.late_off_until {
+            debt.note_spared();
+        }
         // This daemon may have been down during the acknowledgement.
         if activity.is_acknowledged {
             debt.attempts_left = 0;

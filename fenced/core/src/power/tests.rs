@@ -220,6 +220,27 @@ fn a_guest_that_may_be_suspended_is_started_only_after_it_was_switched_off() {
 }
 
 #[test]
+fn a_guest_that_a_cancelled_off_has_stopped_is_started() {
+    for is_running in [true, false] {
+        let mut lab = Lab::default();
+        let may_resume = true;
+        lab.activity.is_being_fenced = true;
+        lab.feed(Input::SwitchingOff(switch(), Cut { may_resume, ..CUT }));
+        lab.activity.is_being_fenced = false;
+        lab.activity.is_running = is_running;
+        lab.advance(1000);
+        lab.finish(Ok(()));
+
+        lab.activity.is_being_fenced = true;
+        lab.advance(TIMEOUT_MS);
+        lab.feed(Input::SwitchingOff(switch(), Cut { may_resume, ..CUT }));
+        lab.feed(Input::FoundOff(switch()));
+        let only_reads = lab.finish(Ok(()));
+        assert_eq!(only_reads, !is_running);
+    }
+}
+
+#[test]
 fn an_acknowledgement_that_the_daemon_has_missed_keeps_the_node_off() {
     let mut lab = Lab {
         debts: Debts::new(Lab::switching_off().saved),

@@ -93,6 +93,11 @@ pub(crate) fn lock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Resu
 
 /// `dlm_posix_unlock()`, also for a file that is closed.
 pub(crate) fn unlock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Result<c_int> {
+    // The GFS2 of RHEL 9 turns lockd's cancel into an unlock of the waiting request itself. That
+    // would release the locks which the NFS client already has in this range.
+    if lock.was_deferred::<Waiter>() {
+        return cancel(ls, number, lock);
+    }
     let request = request(ls, number, lock, UNLOCK);
     result(call(lock, &request)?.rv)
 }

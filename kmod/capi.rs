@@ -175,6 +175,7 @@ pub(crate) unsafe extern "C" fn dlm_release_lockspace(
         // SAFETY: by the rule of this function.
         let borrowed: Arc<Lockspace> = unsafe { lockspace_of(lockspace) }?.into();
         let id = borrowed.id();
+        let option = borrowed.prepare_release(option);
         let left = borrowed.release(User::Kernel, option)?;
         if borrowed.is_detached() {
             plock::forget(id, borrowed.is_gone());

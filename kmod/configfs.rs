@@ -60,6 +60,7 @@ use crate::transport::{
 };
 
 pub(crate) use entry::{
+    announce_reset,
     close,
     open, //
 };

@@ -23,6 +23,7 @@ pub(crate) mod netlink;
 pub(crate) mod own;
 pub(crate) mod proxy;
 pub(crate) mod rcu;
+pub(crate) mod reboot;
 pub(crate) mod socket;
 pub(crate) mod task;
 pub(crate) mod task_work;

@@ -7,7 +7,7 @@
 //! users and programs, [`recovery`] stop, start and the steps of recovery, [`delivery`] the packets
 //! of peers, [`quorum`] whether this node may act, [`files`] open files of programs, [`report`]
 //! what tools may know, [`effects`] what lockcore wants done, [`hooks`] what is asked of the doors
-//! above and told them.
+//! above and told them, [`withdrawal`] how a damaged GFS2 leaves.
 //!
 //! # Lock order
 //!
@@ -70,6 +70,7 @@ mod released;
 mod report;
 mod traced;
 mod waits;
+mod withdrawal;
 mod worker;
 
 use kernel::{
@@ -102,6 +103,7 @@ use cell::ShardCell;
 use files::Files;
 use handshake::Handshake;
 use recovery::Step;
+use withdrawal::Withdrawal;
 use worker::Worker;
 
 pub(crate) use delivery::deliver;
@@ -172,6 +174,7 @@ pub(crate) struct Lockspace {
     is_leaving: Atomic<bool>,
     /// Set when the controller is asked to leave: whether the other members must recover.
     release_recover: SetOnce<bool>,
+    withdrawal: Withdrawal,
     /// A shard found that its state makes no sense: locking stops for good.
     is_broken: Atomic<bool>,
     /// Released: nothing is done for anybody any more.

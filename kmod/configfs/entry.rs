@@ -10,6 +10,7 @@
 //! | `nodir` | 1: from the next start on there is no directory, for good | 1 if so |
 //! | `recover_status` | | barriers passed |
 //! | `recover_nodeid` | | the node that recovery waits for, or -1 |
+//! | `may_reset` | 0: a withdrawal must not reset the node | the same |
 //!
 //! The directories are there in every mode of control: a daemon that finds one when it starts knows
 //! that lockspaces run which are not its own. There must be nothing else beside them.
@@ -184,6 +185,12 @@ pub(super) fn ask_leave(name: &[u8], release_recover: bool) -> Result {
     asked(tell(name, Action::Offline, Some(more)))
 }
 
+/// Gives udev's rules the chance to write `may_reset`.
+pub(crate) fn announce_reset(name: &[u8]) {
+    // Without the uevent, the node is reset.
+    let _told = tell(name, Action::Change, Some(c"RESET=pending"));
+}
+
 /// The contents of the directory of a lockspace.
 struct Entry {
     ls: Arc<Lockspace>,
@@ -200,6 +207,7 @@ impl Entry {
     const NODIR: usize = 3;
     const RECOVER_STATUS: usize = 4;
     const RECOVER_NODEID: usize = 5;
+    const MAY_RESET: usize = 6;
 
     fn control(&self, word: i64) -> Result {
         match word {
@@ -264,6 +272,10 @@ impl Object for Entry {
             name: c"recover_nodeid",
             mode: 0o444,
         },
+        File {
+            name: c"may_reset",
+            mode: 0o644,
+        },
     ];
 
     fn show(&self, file: usize, to: &mut Page<'_>) -> Result {
@@ -281,12 +293,17 @@ impl Object for Entry {
             }
             Self::RECOVER_STATUS => writeln!(to, "{:x}", self.ls.recovery_status().0),
             Self::RECOVER_NODEID => writeln!(to, "{}", self.ls.recovery_status().1),
+            Self::MAY_RESET => writeln!(to, "{}", u8::from(self.ls.may_reset())),
             _written_only => return Err(EIO),
         };
         written.map_err(|_| EIO)
     }
 
     fn store(&self, file: usize, written: &[u8]) -> Result {
+        if file == Self::MAY_RESET {
+            self.ls.set_may_reset(unsigned(written).ok_or(EINVAL)? != 0);
+            return Ok(());
+        }
         // If a netlink controller made the lockspace, nobody else may touch it.
         controller::take(Way::Configfs, || ())?;
         match file {

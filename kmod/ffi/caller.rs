@@ -192,3 +192,6 @@ impl Ops {
         }
     }
 }
+
+/// Whether this kernel's file systems can release a lockspace with `DLM_RELEASE_RECOVER`.
+pub(crate) const HAS_RELEASE_RECOVER: bool = cfg!(not(LACKS_RELEASE_RECOVER));

@@ -36,6 +36,8 @@ pub(crate) trait Object: Send + Sync + Sized + 'static {
 pub(crate) enum Action {
     /// The directory is there.
     Add,
+    /// Its state has changed.
+    Change,
     /// Something is asked to begin.
     Online,
     /// Something is asked to end.
@@ -48,6 +50,7 @@ impl Action {
     fn raw(self) -> bindings::kobject_action {
         match self {
             Action::Add => bindings::kobject_action_KOBJ_ADD,
+            Action::Change => bindings::kobject_action_KOBJ_CHANGE,
             Action::Online => bindings::kobject_action_KOBJ_ONLINE,
             Action::Offline => bindings::kobject_action_KOBJ_OFFLINE,
             Action::Remove => bindings::kobject_action_KOBJ_REMOVE,

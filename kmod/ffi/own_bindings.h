@@ -21,6 +21,7 @@
 #include <linux/notifier.h>
 #include <linux/preempt.h>
 #include <linux/random.h>
+#include <linux/reboot.h>
 #include <linux/sched.h>
 #include <linux/sched/mm.h>
 #include <linux/tcp.h>

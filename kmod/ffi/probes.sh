@@ -22,6 +22,7 @@ FILE_LOCK_CORE    linux/filelock.h            sizeof(struct file_lock_core)
 HMAC_SHA256       crypto/sha2.h               hmac_sha256_usingrawkey
 HRTIMER_SETUP     linux/hrtimer.h             hrtimer_setup
 POSIX_CANCEL      linux/dlm_plock.h           dlm_posix_cancel
+RELEASE_RECOVER   linux/dlm.h                 DLM_RELEASE_RECOVER
 TASK_FRAG         net/sock.h                  offsetof(struct sock, sk_use_task_frag)
 TCP_RTO_MAX       net/inet_connection_sock.h  offsetof(struct inet_connection_sock, icsk_rto_max)
 TRACE_EVENTS      trace/events/dlm.h          &__tracepoint_dlm_ast, trace_dlm_ast(0, 0, 0, 0, 0, 0)

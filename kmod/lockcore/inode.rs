@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The names of an inode's locks. No other part of the module knows a file system's names.
+//! The names of an inode's locks, for read-ahead.
 //!
 //! | File system | First lock | Second lock | Name |
 //! |---|---|---|---|

@@ -131,6 +131,8 @@ pub mod state {
         LVB_UNSURE = 0x2000;
         /// It only looks up the master; see `shard/guess.rs`.
         GUESS = 0x4000;
+        /// It stays in EX, whatever its owner asks; see `shard/keep.rs`.
+        KEPT = 0x8000;
     }
 }
 

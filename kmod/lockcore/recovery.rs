@@ -48,6 +48,7 @@ mod tests;
 
 pub use effects::{Done, RecoveryEffects, Shards};
 
+use clean_leave::Leave;
 use join::Join;
 use outbox::Outbox;
 use phase::{Phase, Status};
@@ -100,8 +101,7 @@ struct Known {
     slot: u16,
     /// The start names it as failed, although it is a member.
     has_failed: bool,
-    /// Its departure counts as a failure, whatever the controller says; see `clean_leave.rs`.
-    is_dirty: bool,
+    leave: Leave,
     poll: Poll,
     outbox: Outbox,
     /// LOCKs that this member has not answered. It cannot answer for another member.
@@ -120,6 +120,8 @@ pub struct Recovery {
     flags: u32,
     /// Extensions of the protocol that this node announces and uses.
     extensions: u32,
+    /// Members may withdraw, and the controller does not report that.
+    has_hidden_withdrawals: bool,
     state: State,
     /// The sequence number of the last stop or start. Other nodes' numbers mean nothing here.
     seq: u64,
@@ -171,6 +173,7 @@ impl Recovery {
             lvb_len,
             flags,
             extensions: rcom::BATCHES | rcom::FORWARDS | rcom::STREAMS | rcom::CLAIMS,
+            has_hidden_withdrawals: false,
             state: State::New,
             seq: 0,
             status: Status::NONE,

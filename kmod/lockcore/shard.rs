@@ -46,6 +46,7 @@ mod hints;
 
 mod claim_records;
 mod invariants;
+mod keep;
 mod lvb;
 mod orphan;
 mod receive;

@@ -107,6 +107,8 @@ pub(crate) struct Hooks {
     /// Whether the controller takes lockspaces of one name for the same, so that a name must not be
     /// free before it has answered a leave.
     pub(crate) knows_names_only: fn() -> bool,
+    /// This node will soon reset itself, after a withdrawal from the lockspace with this name.
+    pub(crate) announce_reset: fn(&[u8]),
     /// A recovery ended.
     pub(crate) recovered: fn(&Recovered<'_>),
     /// The last lockspace has gone, and its name is free. Another one may have come since.
@@ -151,6 +153,7 @@ static NO_DOORS: Hooks = Hooks {
     ask_join: |_name, _flags| nobody(),
     ask_leave: |_name, _recover| nobody(),
     knows_names_only: || false,
+    announce_reset: |_name| {},
     recovered: |_how| {},
     all_gone: || {},
     entry: NOTHING,

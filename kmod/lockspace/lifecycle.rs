@@ -46,6 +46,10 @@ use super::{
         Left,
         User, //
     },
+    withdrawal::{
+        self,
+        Withdrawal, //
+    },
     worker::Worker,
     Lockspace,
     Name,
@@ -142,6 +146,9 @@ fn check(args: &CreateArgs<'_>) -> Result<Local> {
     let refuse = |why: Refusal<'_>| Err(why.report(args.name));
     if args.lvblen % 8 != 0 || args.lvblen as usize > LVB_MAX {
         return refuse(Refusal::LvbLength(args.lvblen));
+    }
+    if withdrawal::is_gfs2(args.ops.is_some(), args.lvblen) && withdrawal::has_stale_glocks() {
+        return refuse(Refusal::StaleGlocks);
     }
     let Some(local) = (hooks().local)() else {
         return refuse(Refusal::NoMembership);
@@ -245,7 +252,11 @@ impl Lockspace {
         if !(hooks().has_extensions)() {
             recovery = recovery.without_extensions();
         } else if args.ops.is_some() && !local.relays_withdrawals {
-            recovery = recovery.with_clean_leaves();
+            recovery = if withdrawal::is_gfs2(true, args.lvblen) {
+                recovery.with_hidden_withdrawals()
+            } else {
+                recovery.with_clean_leaves()
+            };
         }
         recovery.set_join_timeout(JOIN_TIMEOUT_MS);
         Arc::pin_init(
@@ -261,6 +272,7 @@ impl Lockspace {
                 id: Atomic::new(0),
                 is_leaving: Atomic::new(false),
                 release_recover: SetOnce::new(),
+                withdrawal: Withdrawal::new(),
                 is_broken: Atomic::new(false),
                 gone: Atomic::new(false),
                 shards,
@@ -466,7 +478,8 @@ impl Lockspace {
         self.any_shard(LocalShard::has_program_locks) || self.has_open_files()
     }
 
-    fn any_shard(&self, test: impl Fn(&LocalShard) -> bool + Sync) -> bool {
+    /// Whether `test` holds for any shard.
+    pub(super) fn any_shard(&self, test: impl Fn(&LocalShard) -> bool + Sync) -> bool {
         self.shards.iter().any(|cell| cell.look(&test))
     }
 

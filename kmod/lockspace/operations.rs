@@ -249,6 +249,9 @@ impl Lockspace {
         caller: Caller,
     ) -> Result {
         let id = LockId::from_raw(lkid);
+        if flags.has(flags::NOQUEUEBAST) {
+            self.check_for_withdrawal(id, mode);
+        }
         if may_end_at_once(flags) && self.convert_at_once(id, mode, flags, caller).is_some() {
             return Ok(());
         }

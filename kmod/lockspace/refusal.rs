@@ -29,6 +29,8 @@ pub(super) enum Refusal<'a> {
     UsedByPrograms,
     /// The lockspace exists with other flags or another value block length.
     OtherSettings,
+    /// A GFS2 would inherit the state of one that has withdrawn.
+    StaleGlocks,
 }
 
 /// Logs a line, with a rate limit of its own so that one reason does not hide another.
@@ -90,6 +92,11 @@ impl Refusal<'_> {
                 name,
                 EINVAL,
                 "the lockspace exists on this node with other flags or another value block length"
+            ),
+            Self::StaleGlocks => refuse!(
+                name,
+                EIO,
+                "a GFS2 has withdrawn on this node, and a new mount could lose data; reboot first"
             ),
         }
     }

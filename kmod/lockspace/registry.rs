@@ -164,7 +164,6 @@ pub(super) fn end_use(ls: &Lockspace, user: User, option: Release) -> Result<Lef
     } else {
         // The uses of programs that have exited end with the kernel user's. So do all others after
         // a withdrawal, because only a leave makes the peers replay the journal.
-        // Before Linux 6.19, GFS2 does not pass `Recover`, so its withdrawal counts as an unmount.
         if !ls.begin_to_leave(|| option != Release::Recover && ls.has_programs()) {
             entry.is_handed_over = true;
             return Ok(Left::Programs);

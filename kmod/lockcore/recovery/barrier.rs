@@ -12,6 +12,7 @@
 use super::super::fault::{fault, Fault};
 use super::super::members::NodeId;
 use super::super::wire::rcom::{self, Config, Rcom, RcomKind, SlotOf};
+use super::clean_leave::Leave;
 use super::effects::RecoveryEffects;
 use super::names::Names;
 use super::phase::{self, Mismatch, Phase, Status, Step};
@@ -100,6 +101,7 @@ impl Recovery {
             return Ok(Step::Wait(Phase::Ping));
         }
         let own = self.own;
+        let is_doubted = self.has_hidden_withdrawals;
         for at in 0..self.members.len() {
             let Some(known) = self.members.get_mut(at) else {
                 continue;
@@ -108,7 +110,7 @@ impl Recovery {
             let node = known.start.node;
             let renewed = node != own && known.slot != 0 && known.poll.own_slot == 0;
             if renewed {
-                if known.has_failed || known.is_dirty {
+                if known.has_failed || known.is_dirty() {
                     // It withdrew, so its journal needs recovery.
                     fx.recover_slot(node, u32::from(known.slot));
                 }
@@ -118,7 +120,7 @@ impl Recovery {
                     let _ = note(list, node);
                 }
             }
-            known.is_dirty = known.poll.extensions & rcom::CLEAN_LEAVES != 0;
+            known.leave = Leave::of(known.poll.extensions, is_doubted && node != own);
         }
         Ok(Step::Next(Phase::Begin(0)))
     }

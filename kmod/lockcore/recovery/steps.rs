@@ -33,6 +33,7 @@ use super::super::members::sort_by_node;
 use super::super::name::{HashedName, ResourceName};
 use super::super::region::shard_key;
 use super::super::shard::{Config as ShardConfig, Drained, Shard, Sweep};
+use super::clean_leave::Leave;
 use super::effects::{Done, RecoveryEffects, Shards};
 use super::lookups::Lookups;
 use super::outbox::Outbox;
@@ -277,7 +278,7 @@ impl Recovery {
                     start: *start,
                     slot,
                     has_failed: args.failed.contains(&start.node),
-                    is_dirty: same.is_some_and(|known| known.is_dirty),
+                    leave: same.map_or(Leave::AsReported, |known| known.leave),
                     poll: Default::default(),
                     outbox: Outbox::new(self.lvb_len)?,
                     unanswered: 0,
@@ -299,7 +300,7 @@ impl Recovery {
             if same_incarnation {
                 continue;
             }
-            let failed = args.failed.contains(&node) || stays.is_some() || known.is_dirty;
+            let failed = args.failed.contains(&node) || stays.is_some() || known.is_dirty();
             fx.note(format_args!("remove member {}", node.0));
             for list in [&mut self.gone, &mut self.unpurged, &mut self.unheard] {
                 note(list, node)?;

@@ -55,6 +55,7 @@ impl<O> Shard<O> {
     ) -> Result<(), Refused> {
         self.check_open_for(self.resource_under(id))?;
         let i = self.own_lock(id)?;
+        let args = self.kept_conversion(i, args);
         let bits = args.flags | CONVERT;
         let mode = check_request(args.mode, bits, args.lvb.is_some())?;
         let lock = self.lock(i);

@@ -4,7 +4,7 @@
 use super::conversions::OtherConversions;
 use super::dump::Format;
 use super::*;
-use crate::lockcore::flags::LockFlags;
+use crate::lockcore::flags::{LockFlags, QUECVT};
 use crate::lockcore::members::Member;
 use crate::lockcore::queue::tests::STEPS;
 use crate::lockcore::rsb::state::UNORDERED;
@@ -149,4 +149,57 @@ fn the_pages_of_a_listing_visit_each_lock_once() {
         let steps = count_steps(|| shard.dump(0, format, &|()| 0, &mut text).unwrap());
         assert_eq!(steps, LOCKS, "{format:?}");
     }
+}
+
+/// Records the status of each completion.
+#[derive(Default)]
+struct Completions(Vec<Status>);
+
+impl Effects for Completions {
+    type Owner = ();
+
+    fn send(&mut self, _: NodeId, _: &Message<'_>) {}
+    fn complete(&mut self, (): &mut (), done: &Completion<'_>) {
+        self.0.push(done.status);
+    }
+    fn blocking(&mut self, (): &mut (), _: Mode) {}
+    fn release(&mut self, (): ()) {}
+}
+
+#[test]
+fn a_kept_lock_stays_exclusive_through_conversions_and_its_unlock() {
+    let mut shard = shard();
+    let mut fx = Completions::default();
+    let exclusive = Request {
+        mode: Mode::Ex as i32,
+        flags: LockFlags::NONE,
+        pid: 1,
+        user: false,
+        wants_blocking: true,
+        lvb: None,
+        owner: (),
+    };
+    let name = ResourceName::new(b"inode").unwrap();
+    let kept = shard.request(0, &name, exclusive, &mut NoEffects).unwrap();
+    request(&mut shard, "inode", Mode::Pr);
+    assert!(shard.has_exclusive_lock(b"in") && !shard.has_exclusive_lock(b"out"));
+    shard.keep_exclusive_locks();
+    for (mode, flags) in [(Mode::Nl, LockFlags::NONE), (Mode::Pr, QUECVT)] {
+        let conversion = Conversion {
+            mode: mode as i32,
+            flags,
+            pid: 1,
+            wants_blocking: true,
+            lvb: None,
+        };
+        shard
+            .convert(0, kept, conversion, |()| {}, &mut fx)
+            .unwrap();
+    }
+    let result = shard.unlock(0, kept, LockFlags::NONE, None, |()| {}, &mut fx);
+    result.unwrap();
+    assert_eq!(fx.0, [Status::Granted; 2]);
+    shard.disown(|()| true, &mut fx);
+    assert_eq!(fx.0[2..], [Status::Unlocked]);
+    assert_eq!(shard.waiters().count(), 1);
 }

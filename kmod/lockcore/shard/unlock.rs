@@ -14,7 +14,7 @@ use crate::lockcore::arena::LockIndex;
 use crate::lockcore::counters::Operation;
 use crate::lockcore::flags::{LockFlags, StatusFlags, CANCEL, FORCEUNLOCK, UNLOCK_ALLOWED, VALBLK};
 use crate::lockcore::lkb::state::{
-    GAVE_UP_MODE, LOOKUP_QUEUED, OVERLAP_CANCEL, OVERLAP_UNLOCK, RESEND, RETRY,
+    GAVE_UP_MODE, KEPT, LOOKUP_QUEUED, OVERLAP_CANCEL, OVERLAP_UNLOCK, RESEND, RETRY,
 };
 use crate::lockcore::lkb::{LockId, Queue, Waiting};
 use crate::lockcore::lvb::writes_at_unlock;
@@ -102,6 +102,10 @@ impl<O> Shard<O> {
             self.cancel_by(plan, i, fx);
             return Ok(());
         }
+        if self.lock(i).is(KEPT) {
+            self.postpone_unlock(i, accept, fx);
+            return Ok(());
+        }
         self.take_unlock_flags(i, bits, lvb)?;
         self.accept(i, accept, fx);
         self.count(Operation::Unlock, i);
@@ -109,7 +113,7 @@ impl<O> Shard<O> {
         Ok(())
     }
 
-    fn accept<F: Effects<Owner = O>>(
+    pub(super) fn accept<F: Effects<Owner = O>>(
         &mut self,
         i: LockIndex,
         accept: impl FnOnce(&mut O),

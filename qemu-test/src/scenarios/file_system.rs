@@ -14,6 +14,7 @@ mod posix;
 mod posix_locks;
 mod upgrade;
 mod upgrade_pair;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,10 @@ pub(super) use self::module_switch::MODULE_SWITCH;
 pub(super) use self::posix::GFS2_POSIX;
 pub(super) use self::upgrade::UPGRADE;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
+pub(super) use self::withdrawal::WITHDRAWAL;
+pub(super) use self::withdrawal::WITHDRAWAL_IN_TREE;
+pub(super) use self::withdrawal::WITHDRAWAL_OTHER_MOUNT;
+pub(super) use self::withdrawal::WITHDRAWAL_STOCK_CONTROL;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;
 use crate::cluster::Cluster;

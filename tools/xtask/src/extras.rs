@@ -24,7 +24,10 @@ pub(crate) fn of(scenario: &str) -> Vec<String> {
         "guide" | "linux-6.12" | "migration" | "migration-fenced" | "ocfs2-6.12" => &["deb"],
         "drbd" | "module-alone" | "pacemaker-two-node-stonith" => &["deb"],
         "debian-12" | "debian-13" => &["deb", "dist", scenario],
-        "gfs2-mixed-kernels" => &["linux-6.1", "linux-6.12"],
+        "gfs2-mixed-kernels" | "gfs2-withdrawal" | "gfs2-withdrawal-stock-control" => {
+            &["linux-6.1", "linux-6.12"]
+        }
+        "gfs2-withdrawal-other-mount" => &["linux-6.12"],
         "kvm-hosts" => &["libvirt"],
         "linux-6.1" => &["deb", scenario],
         _ if released::SCENARIOS.contains(&scenario) => &[released::NAME],

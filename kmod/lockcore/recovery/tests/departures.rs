@@ -105,3 +105,27 @@ fn a_departure_without_the_promised_clean_leave_is_recovered() {
         }
     }
 }
+
+#[test]
+fn a_member_without_extensions_replays_no_withdrawal_and_may_hide_its_own() {
+    for (has_extensions, obstacle, failed) in [(false, Some(NodeId(2)), 1), (true, None, 0)] {
+        let mut nodes = [1, 2].map(Node::new);
+        nodes[0].recovery = Recovery::new(NodeId(1), LVB_LEN, 0).with_hidden_withdrawals();
+        nodes[1].recovery = Recovery::new(NodeId(2), LVB_LEN, 0).with_hidden_withdrawals();
+        if !has_extensions {
+            nodes[1].recovery = Recovery::new(NodeId(2), LVB_LEN, 0).without_extensions();
+        }
+        start_all(&mut nodes);
+        recover(&mut nodes);
+        assert_eq!(nodes[0].recovery.member_without_replay(), obstacle);
+        if has_extensions {
+            let leaver = &mut nodes[1];
+            leaver.recovery.announce_clean_leave(&mut leaver.fx);
+            recover(&mut nodes);
+        }
+        start_all(&mut nodes[..1]);
+        recover(&mut nodes[..1]);
+        assert_eq!(nodes[0].fx.failed.len(), failed);
+        assert_eq!(nodes[0].recovery.member_without_replay(), None);
+    }
+}

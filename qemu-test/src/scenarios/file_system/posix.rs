@@ -374,9 +374,6 @@ impl Mounted {
     }
 
     /// Neither an unmount nor a withdrawal leaves a busy inode or a stale delegation.
-    ///
-    /// The withdrawn node needs no [reboot](Self::reboot_withdrawn): it has written nothing since
-    /// it mounted, so no log flush can race with the withdrawal.
     async fn leave_with_delegations(&self) -> Result<()> {
         let node = self.cluster.node(1);
         for withdraws in [false, true] {
@@ -390,10 +387,14 @@ impl Mounted {
                 self.is_replayed(1).await?;
             }
             one.quit().await?;
-            node.wait_for_sh(&format!("umount {MOUNT}"), STEP_LIMIT)
-                .await?;
+            if withdraws {
+                self.reboot_withdrawn(1).await?;
+            } else {
+                node.wait_for_sh(&format!("umount {MOUNT}"), STEP_LIMIT)
+                    .await?;
+                self.mount(1).await?;
+            }
             two.expect("lock wr 0 1", "locked 0").await?;
-            self.mount(1).await?;
             let one = self.client(1).await?;
             one.expect("lock wr 0 1", "refused 0 11").await?;
             tokio::try_join!(one.quit(), two.quit())?;

@@ -88,7 +88,8 @@ const EXIT_STATUS: &str = "Exit status:\n\
     \x20 5  this node was expelled from the cluster and must be reset";
 
 fn main() -> ExitCode {
-    if let Some(status) = storage::helper::serve_if_asked() {
+    let helper = fence_agent::become_helper_if_asked();
+    if let Some(status) = helper.or_else(storage::helper::serve_if_asked) {
         return status;
     }
     let options = Options::parse();

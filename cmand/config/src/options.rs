@@ -113,9 +113,9 @@ impl Options {
         self.is_partial
     }
 
-    /// Removes an option; nothing happens if it is not there.
-    pub fn remove(&mut self, name: &str) {
-        self.values.remove(name);
+    /// Removes an option, and returns its value if it was there.
+    pub fn remove(&mut self, name: &str) -> Option<String> {
+        self.values.remove(name).map(|value| value.text)
     }
 
     /// Adds the options of a file, all of them secret: `name=value` lines, comments with `#`.

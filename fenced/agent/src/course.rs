@@ -210,6 +210,7 @@ mod tests {
     fn method(name: &str, agent: &str) -> Method {
         let call = AgentCall {
             source: None,
+            helpers: None,
             device: "d".into(),
             agent: agent.into(),
             options: Options::default(),

@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //! 1. A run ends when the agent's main process exits. Any processes that it started are killed.
-//! 2. Secrets are passed only on the agent's standard input, and are scrubbed from its output.
+//! 2. Secrets are passed only on the agent's standard input or, for its helpers, in its
+//!    environment. They are scrubbed from its output.
 //! 3. All power supplies of a node are off at the same time before it counts as fenced. The caller
 //!    switches them on again.
 //!
@@ -20,6 +21,7 @@
 
 mod course;
 mod group;
+mod helper;
 mod input;
 mod kind;
 mod metadata;
@@ -45,6 +47,8 @@ pub use fence_device::search_path;
 pub use fenced_core::Outcome;
 pub use fenced_core::sequence::End;
 pub use fenced_core::sequence::Role;
+pub use helper::Helpers;
+pub use helper::become_helper_if_asked;
 pub use kind::Kind;
 pub use metadata::Metadata;
 pub use metadata::MetadataError;

@@ -435,6 +435,7 @@ mod tests {
         let call = |(at, (agent, action)): (usize, &(&str, Action))| {
             let call = AgentCall {
                 source: None,
+                helpers: None,
                 device: format!("d{at}"),
                 agent: (*agent).to_owned(),
                 options: Options::default(),

@@ -29,6 +29,7 @@ use fenced_core::turns::Attempt;
 use crate::AgentCall;
 use crate::Course;
 use crate::Delay;
+use crate::Helpers;
 use crate::Kind;
 use crate::Level;
 use crate::Metadata;
@@ -582,6 +583,10 @@ impl Sources {
             ),
             timeout: Duration::from_secs(u64::from(device.timeout_s)),
             source: device.options_file.is_some().then(source),
+            helpers: input
+                .metadata
+                .and_then(|metadata| Helpers::of(&device.agent, metadata))
+                .map(Arc::new),
         }
     }
 }

@@ -26,10 +26,12 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio::time::timeout_at;
 
+use crate::Helpers;
 use crate::Outcome;
 use crate::Source;
 use crate::group;
 use crate::group::ControlGroup;
+use crate::helper::Variables;
 use crate::metadata::Metadata;
 use crate::metadata::MetadataError;
 use cluster_rt::config::Action;
@@ -87,6 +89,8 @@ pub struct AgentCall {
     pub timeout: Duration,
     /// Set if the device has an `options_file`, which each run reads again.
     pub source: Option<Arc<Source>>,
+    /// Set if the agent would put its secrets on the command line of a helper.
+    pub helpers: Option<Arc<Helpers>>,
 }
 
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes
@@ -97,16 +101,15 @@ pub async fn run(call: &AgentCall, action: Action) -> Outcome {
         let seconds = call.timeout.as_secs();
         Outcome::Failure(format!("timed out after {seconds} s and was killed"))
     };
-    let current = current_options(call).await;
-    let options = current.as_ref().unwrap_or(&call.options);
-    let room = OUTPUT_LIMIT + options.longest_secret();
-    let start = Running::start(&call.agent, &[], room, call.timeout);
-    let mut running = match timeout_at(deadline, start).await {
-        Ok(Ok(running)) => running,
+    let mut options = current_options(call)
+        .await
+        .unwrap_or_else(|| call.options.clone());
+    let (mut running, sent) = match timeout_at(deadline, start(call, &mut options)).await {
+        Ok(Ok(started)) => started,
         Ok(Err(error)) => return Outcome::Failure(format!("cannot be started: {error}")),
         Err(_) => return timed_out(),
     };
-    let input = options.lines_with(action.name());
+    let input = sent.lines_with(action.name());
     let ended = timeout_at(deadline, running.converse(&input)).await;
     let said = running.end().await;
     let found_off = action == Action::Off && said.stdout.contains(ALREADY_OFF);
@@ -118,8 +121,38 @@ pub async fn run(call: &AgentCall, action: Action) -> Outcome {
         Ok(Ok(status)) if action == Action::Status && status.code() == Some(EXIT_OFF) => {
             Outcome::Off
         }
-        Ok(Ok(status)) => Outcome::Failure(failure(status, &said, options)),
+        Ok(Ok(status)) => Outcome::Failure(failure(status, &said, &options)),
     }
+}
+
+/// Starts the agent, and returns it with the options to send. `options` gain the secrets that their
+/// scripts print.
+async fn start(call: &AgentCall, options: &mut Options) -> io::Result<(Running, Options)> {
+    let (sent, variables) = match &call.helpers {
+        Some(helpers) => {
+            for (name, script) in helpers.take_scripts(options) {
+                options.set(name, &output_of(script, call.timeout).await?, true);
+            }
+            let mut sent = options.clone();
+            let variables = helpers.hide(&mut sent)?;
+            (sent, variables)
+        }
+        None => (options.clone(), Variables::new()),
+    };
+    let program = Program {
+        variables,
+        ..Program::new(&call.agent, &[])
+    };
+    let room = OUTPUT_LIMIT + options.longest_secret();
+    Ok((Running::start(program, room, call.timeout).await?, sent))
+}
+
+/// What a shell command prints. Like the stock agents, this ignores its exit status.
+async fn output_of(script: String, limit: Duration) -> io::Result<String> {
+    let shell = Program::new("/bin/sh", &["-c", &script]);
+    let mut running = Running::start(shell, OUTPUT_LIMIT, limit).await?;
+    running.converse("").await?;
+    Ok(running.end().await.stdout.trim_end().to_owned())
 }
 
 /// Reads the secrets on another thread, because their disk may have stalled.
@@ -142,7 +175,8 @@ pub async fn metadata(agent: &str) -> Result<Metadata, MetadataError> {
         return Metadata::parse(crate::reservation::METADATA);
     }
     let deadline = Instant::now() + METADATA_TIMEOUT;
-    let start = Running::start(agent, &["-o", "metadata"], METADATA_LIMIT, METADATA_TIMEOUT);
+    let program = Program::new(agent, &["-o", "metadata"]);
+    let start = Running::start(program, METADATA_LIMIT, METADATA_TIMEOUT);
     let mut running = timeout_at(deadline, start)
         .await
         .map_err(|_| MetadataError::Time(METADATA_TIMEOUT))?
@@ -176,18 +210,36 @@ fn in_one_line(said: &str) -> String {
     lines.collect::<Vec<_>>().join(" / ")
 }
 
-/// The agent as a command, in the environment that this service has, less what is its own.
-fn command(agent: &str) -> io::Result<Command> {
-    let program = find(agent)
-        .ok_or_else(|| io::Error::other(format!("no executable {agent:?} found on PATH")))?;
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if !is_for_agents(&name.to_string_lossy()) {
-            command.env_remove(&name);
+/// A program to start.
+struct Program {
+    /// A name on `PATH`, or an absolute path.
+    name: String,
+    arguments: Vec<String>,
+    variables: Variables,
+}
+
+impl Program {
+    fn new(name: &str, arguments: &[&str]) -> Self {
+        Self {
+            name: name.to_owned(),
+            arguments: arguments.iter().map(ToString::to_string).collect(),
+            variables: Variables::new(),
         }
     }
-    command.env("PATH", search_path());
-    Ok(command)
+
+    /// Its command, in the environment that this service has, less what is the service's own.
+    fn command(self) -> io::Result<Command> {
+        let missing = || io::Error::other(format!("no executable {:?} found on PATH", self.name));
+        let mut command = Command::new(find(&self.name).ok_or_else(missing)?);
+        for (name, _) in std::env::vars_os() {
+            if !is_for_agents(&name.to_string_lossy()) {
+                command.env_remove(&name);
+            }
+        }
+        command.env("PATH", search_path());
+        command.envs(self.variables).args(self.arguments);
+        Ok(command)
+    }
 }
 
 /// Whether a variable of this service's environment may reach an agent.
@@ -215,20 +267,15 @@ struct Said {
 impl Running {
     /// Starts it on a thread of its own, because finding and loading a program waits for the disk.
     /// At most `room` bytes of each of its streams are kept.
-    async fn start(
-        agent: &str,
-        arguments: &'static [&'static str],
-        room: usize,
-        limit: Duration,
-    ) -> io::Result<Self> {
-        let agent = agent.to_owned();
+    async fn start(program: Program, room: usize, limit: Duration) -> io::Result<Self> {
         let runtime = Handle::current();
         let (sender, started) = oneshot::channel();
         thread::Builder::new().spawn(move || {
             let _context = runtime.enter();
             let (parent, dropped) = mpsc::channel();
-            let running = command(&agent)
-                .and_then(|mut command| Self::spawn(command.args(arguments), room, limit, parent));
+            let running = program
+                .command()
+                .and_then(|mut command| Self::spawn(&mut command, room, limit, parent));
             // If the caller has given up, this kills the agent before it has its options.
             drop(sender.send(running));
             let _ = dropped.recv();

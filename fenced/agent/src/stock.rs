@@ -62,6 +62,17 @@ const MAY_RESUME: [&str; 13] = [
     "fence_xvm",
 ];
 
+/// The names of `fence_ipmilan`.
+const IPMI: [&str; 7] = [
+    "fence_idrac",
+    "fence_ilo3",
+    "fence_ilo4",
+    "fence_ilo5",
+    "fence_imm",
+    "fence_ipmilan",
+    "fence_ipmilanplus",
+];
+
 const AWS: &str = "fence_aws";
 
 /// Whether only the agent's own `reboot` resets a node reliably and without harm.
@@ -75,6 +86,11 @@ pub(crate) fn needs_reboot(agent: &str, metadata: &Metadata) -> bool {
 /// Whether the agent's `on` can continue a boot that its `off` has found "off".
 pub(crate) fn may_resume(agent: &str) -> bool {
     MAY_RESUME.contains(&program(agent))
+}
+
+/// Whether the agent passes its password to `ipmitool` with `-P`.
+pub(crate) fn is_ipmi(agent: &str) -> bool {
+    IPMI.contains(&program(agent))
 }
 
 /// The file name of an agent's program.

@@ -17,6 +17,7 @@ use super::*;
 fn method(name: &str, agent: &str) -> Method {
     let call = AgentCall {
         source: None,
+        helpers: None,
         device: "test".into(),
         agent: agent.into(),
         options: Options::default(),

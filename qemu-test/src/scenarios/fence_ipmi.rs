@@ -20,6 +20,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
+use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
@@ -68,6 +69,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         .with_methods(VICTIM, METHODS);
     ctx.timed("view", stack.start()).await?;
     ctx.timed("test", ask(cluster.node(1))).await?;
+    ctx.timed("secrets", list_helpers(cluster.node(1))).await?;
     ctx.timed("fence", fence(&cluster, &stack)).await?;
     ctx.timed("back", async {
         let node = cluster.node(VICTIM);
@@ -94,6 +96,18 @@ async fn ask(node: &Node) -> Result<()> {
         let is_failure = answer["answer"] == "failed" && failure.contains(said);
         ensure!(is_failure, "{method}: {said:?} in {answer}");
     }
+    Ok(())
+}
+
+/// `ipmitool` erases its `-P` only after it has started, so the option itself must be missing.
+async fn list_helpers(node: &Node) -> Result<()> {
+    let script = format!(
+        "{BIN}/fence_tool test n3 >/dev/null &
+         while kill -0 $!; do ps -eo args; done | grep -a '[i]pmitool' | sort -u"
+    );
+    let listed = node.sh(&script).await?.text();
+    let is_hidden = listed.contains(" -E") && !listed.contains(PASSWORD);
+    ensure!(is_hidden && !listed.contains(" -P X"), "{listed}");
     Ok(())
 }
 

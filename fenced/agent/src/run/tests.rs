@@ -32,6 +32,7 @@ fn call(name: &str, text: &str) -> AgentCall {
     options.set("password", "hunter2", false);
     AgentCall {
         source: None,
+        helpers: None,
         device: "test".into(),
         agent: script(name, text).to_str().unwrap().into(),
         options,

@@ -42,6 +42,9 @@ pub(crate) struct Petitioner {
     priorities: Priorities,
     open: Option<(Petition, Stage)>,
     is_view_spent: bool,
+    /// The petitions that were refused in this view. A witness that was restored from a backup
+    /// could grant them later.
+    refused: Vec<Petition>,
     /// The worst test write of the open petition's nodes.
     disk: Disk,
 }
@@ -90,6 +93,9 @@ impl Petitioner {
         self.disk = disk;
         self.retain(Some(wanted), out);
         let (_, stage) = self.open.get_or_insert_with(|| {
+            if self.refused.contains(wanted) {
+                return (wanted.clone(), Stage::Refused);
+            }
             let delay_ms = self
                 .priorities
                 .delay_of(&wanted.nodes, env.config.rule(), serving);
@@ -116,6 +122,7 @@ impl Petitioner {
                 out.report(Event::WitnessGranted { view });
             } else {
                 *stage = Stage::Refused;
+                self.refused.push(petition.clone());
                 out.report(Event::WitnessRefused { view });
             }
         }

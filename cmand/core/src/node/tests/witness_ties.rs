@@ -69,6 +69,30 @@ fn the_higher_priority_wins_and_the_loser_does_not_fence() {
 }
 
 #[test]
+fn a_refusal_outlasts_a_restore_of_the_witness_and_a_new_plan() {
+    let mut cluster = whole(&[1, 1, 1, 1]);
+    for (from, to) in [(1, 3), (1, 4), (2, 3), (2, 4)] {
+        cluster.cut.insert((NodeId(from), NodeId(to)));
+        cluster.cut.insert((NodeId(to), NodeId(from)));
+    }
+    cluster.witnesses.mute = [3, 4].map(NodeId).into();
+    continues(&mut cluster, &[1, 2]);
+    cluster.witnesses.heal();
+    let is_refused = |cluster: &Cluster| reason(cluster, 3).contains("chose other nodes");
+    cluster.run_until(3000, is_refused).unwrap();
+
+    cluster.witnesses.disks.clear();
+    cluster.witnesses.restart();
+    let link = [(NodeId(3), NodeId(4)), (NodeId(4), NodeId(3))];
+    cluster.cut.extend(link);
+    cluster.witnesses.mute = [NodeId(4)].into();
+    cluster.run(2 * DETECTION_MS);
+    cluster.cut.retain(|cut| !link.contains(cut));
+    cluster.run(3 * DETECTION_MS);
+    assert!(!quorate(&cluster, 3));
+}
+
+#[test]
 fn a_node_with_groupd_outranks_a_higher_priority() {
     for (winner, loser) in [(1, 2), (2, 1)] {
         let mut cluster = whole(&[1, 1]);

@@ -561,6 +561,16 @@ fn a_forced_quorum_lasts_until_a_merge_and_excludes_dlm_controld() {
 }
 
 #[test]
+fn the_stock_dlm_controld_is_refused_where_ours_may_run() {
+    for (has_fenced, status) in [(false, 1), (true, 11)] {
+        let mut rig = Rig::new(has_fenced, false);
+        rig.form(1, &[1, 2], 0);
+        rig.request(1, Service::Cpg, &host::join(b"dlm:ls:web", 1));
+        assert_eq!(rig.status(1), Some(status));
+    }
+}
+
+#[test]
 fn dlm_controld_joins_on_an_unblocked_node_of_a_pair() {
     let mut rig = Rig::new(false, true);
     rig.after(0);

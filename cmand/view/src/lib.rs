@@ -40,3 +40,10 @@ pub const GROUP_NAME_LIMIT: usize = 128;
 
 /// Longest payload of one group message, bytes.
 pub const PAYLOAD_LIMIT: usize = 32 * 1024;
+
+/// How long `dlm_tool lock` lets its command run without quorum by default, in milliseconds. The
+/// survivor of two nodes has no quorum until it has fenced its peer.
+pub const PROGRAM_GRACE_MS: u64 = 30_000;
+
+/// How long such a command then has from SIGTERM to SIGKILL by default, in milliseconds.
+pub const PROGRAM_KILL_MS: u64 = 5_000;

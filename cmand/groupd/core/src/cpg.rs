@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use crate::ClientId;
+use crate::Effect;
 use crate::Host;
 use crate::NodeId;
 use crate::Rejected;
@@ -48,6 +49,9 @@ const RING_EVENT: u32 = 13;
 
 /// The prefix of the groups of the stock dlm_controld.
 const DLM_GROUPS: &[u8] = b"dlm:";
+
+const STOCK_DLM: &str = "refusing the distribution's dlm_controld, because this cluster runs \
+    fenced; install the package conclave, which replaces it";
 
 /// Group members on one node. The lists of 64 such nodes fit cmand's queue for one client.
 const PROCESS_LIMIT: usize = 1024;
@@ -93,6 +97,9 @@ pub(crate) struct Cpg {
     memberships: BTreeMap<ClientId, Membership>,
     /// While set, dlm_controld cannot join. It retries without a limit.
     pub(crate) excludes_dlm: bool,
+    /// The cluster runs fenced, and with it Conclave's dlm_controld. The stock one would not see
+    /// that daemon's lockspaces, and would start each a second time.
+    pub(crate) has_own_dlm: bool,
     /// The names of the nodes that Pacemaker has confirmed as fenced.
     confirmed: Vec<String>,
 }
@@ -106,6 +113,7 @@ impl Cpg {
             iterators: Handles::default(),
             memberships: BTreeMap::new(),
             excludes_dlm: false,
+            has_own_dlm: false,
             confirmed: Vec::new(),
         }
     }
@@ -215,11 +223,15 @@ impl Cpg {
         client: ClientId,
         request: Message<'_>,
         outbox: &mut Outbox,
-        host: &dyn Host,
+        host: &mut dyn Host,
     ) -> Result<Outcome, Rejected> {
         let (group, pid) = (group_name(request)?, request.u32(152)?);
         let wants_ring = request.u32(160)? & 1 != 0;
         if !host.is_own_pid(client, pid) {
+            return Ok(Err(Error::Access));
+        }
+        if self.has_own_dlm && group.starts_with(DLM_GROUPS) {
+            host.push(Effect::Warn(STOCK_DLM.to_owned()));
             return Ok(Err(Error::Access));
         }
         if self.excludes_dlm && group.starts_with(DLM_GROUPS) {

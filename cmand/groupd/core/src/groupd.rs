@@ -218,6 +218,7 @@ impl Groupd {
         match service {
             Service::Cpg => {
                 self.cpg.excludes_dlm = self.rings.excludes_dlm();
+                self.cpg.has_own_dlm = cluster.has_fenced;
                 self.cpg.handle(client, request, outbox, host)?;
                 self.pass_confirmations(host);
                 Ok(())

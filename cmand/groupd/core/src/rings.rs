@@ -19,6 +19,8 @@ use std::collections::BTreeSet;
 use cmand_view::GroupView;
 use cmand_view::Member;
 use cmand_view::View;
+use cmand_view::heartbeats::interval_ms;
+use cmand_view::heartbeats::short_interval_ms;
 use cmand_view::protocols;
 
 use crate::Cluster;
@@ -522,7 +524,14 @@ impl Rings {
 fn hold_ms(health: Health, cluster: &Cluster) -> u64 {
     match health {
         Health::Tie if cluster.has_fenced && !cluster.tie_is_quorate => TIE_HOLD_MS.into(),
-        Health::Tie | Health::Minority | Health::Unresponsive => cluster.hold_ms.into(),
+        Health::Tie | Health::Unresponsive => cluster.hold_ms.into(),
+        // A minority notices a failure up to one heartbeat interval after the others. sbd allows
+        // for the short interval, so the longer one of a large cluster counts as held.
+        Health::Minority => {
+            let detection_ms = cluster.detection_ms.into();
+            let late_ms = interval_ms(detection_ms, cluster.nodes.len());
+            u64::from(cluster.hold_ms).saturating_sub(late_ms - short_interval_ms(detection_ms))
+        }
         Health::Usable | Health::Absent => 0,
     }
 }

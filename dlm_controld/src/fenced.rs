@@ -47,9 +47,7 @@ pub(crate) struct Fenced {
     gone: Option<Instant>,
     /// The fence master and its current victim, by the last status; 0 for none.
     pub(crate) activity: (u32, u32),
-    /// Whether a lockspace must wait until fenced has protected its disks.
-    pub(crate) needs_cover: bool,
-    /// The lockspaces that wait for that, each with its request on this connection.
+    /// The lockspaces whose disks are being checked, each with its request on this connection.
     covering: BTreeMap<String, Option<u64>>,
 }
 
@@ -66,7 +64,6 @@ impl Fenced {
             limit,
             gone: None,
             activity: (0, 0),
-            needs_cover: false,
             covering: BTreeMap::new(),
         };
         fenced.welcome(connection).await;
@@ -83,7 +80,7 @@ impl Fenced {
         }
     }
 
-    /// Asks fenced to protect the disks of a lockspace.
+    /// Asks fenced to check and protect the disks of a lockspace.
     pub(crate) async fn cover(&mut self, name: String) {
         let id = self
             .send(&Request::Cover {

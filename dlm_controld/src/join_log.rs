@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Explains a waiting join in the kernel log, where mount(8) sends its user, if the module does not
-//! know the reason.
+//! Explains a waiting or refused join in the kernel log, where mount(8) sends its user, if the
+//! module does not know the reason.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -39,15 +39,21 @@ impl JoinLog {
         for LockspaceReport { name, wait, .. } in joining() {
             let is_lasting = matches!(wait, Wait::Fencing(nodes) if !nodes.is_empty())
                 || *wait == Wait::Quorum && self.is_in_tree;
-            if is_lasting
-                && self.logged.insert(name.clone(), wait.clone()).as_ref() != Some(wait)
-                && let Some(kmsg) = &mut self.kmsg
-            {
-                let (name, wait) = (name.escape_debug(), describe(wait));
-                // One write is one record.
-                let record = format!("<4>dlm: {name}: the join waits for {wait}\n");
-                let _ = kmsg.write_all(record.as_bytes());
+            if is_lasting && self.logged.insert(name.clone(), wait.clone()).as_ref() != Some(wait) {
+                self.write(name, &format!("the join waits for {}", describe(wait)));
             }
+        }
+    }
+
+    pub(crate) fn refuse(&mut self, lockspace: &str, reason: &str) {
+        self.write(lockspace, &format!("the join is refused: {reason}"));
+    }
+
+    fn write(&mut self, lockspace: &str, text: &str) {
+        if let Some(kmsg) = &mut self.kmsg {
+            // One write is one record.
+            let record = format!("<4>dlm: {}: {text}\n", lockspace.escape_debug());
+            let _ = kmsg.write_all(record.as_bytes());
         }
     }
 }

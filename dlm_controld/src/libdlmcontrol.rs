@@ -161,7 +161,7 @@ fn condition(wait: &Wait) -> (u32, u32) {
         Wait::None | Wait::Protocol | Wait::Group | Wait::Stop | Wait::Announcement => (0, 0),
         Wait::View => (1, 0),
         Wait::Quorum | Wait::Halted => (2, 0),
-        Wait::Fencing { .. } => (3, 0),
+        Wait::Fencing { .. } | Wait::Programs { .. } => (3, 0),
         Wait::Messages { nodes } => (nodes.len() as u32, 1),
     }
 }

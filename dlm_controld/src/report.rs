@@ -30,6 +30,7 @@ pub(crate) fn fence_state(state: &fenced_client::State) -> FenceState {
     FenceState {
         view: state.view,
         victims: state.victims.iter().copied().collect(),
+        stopping: state.stopping.iter().copied().collect(),
     }
 }
 
@@ -44,6 +45,9 @@ pub(crate) fn wait(wait: &report::Wait) -> Wait {
         report::Wait::View => Wait::View,
         report::Wait::Quorum => Wait::Quorum,
         report::Wait::Fencing(list) => Wait::Fencing {
+            nodes: list.clone(),
+        },
+        report::Wait::Programs(list) => Wait::Programs {
             nodes: list.clone(),
         },
         report::Wait::Messages(list) => Wait::Messages {
@@ -113,6 +117,7 @@ pub(crate) fn describe(wait: &report::Wait) -> String {
         report::Wait::Quorum => "quorum".into(),
         report::Wait::Fencing(nodes) if nodes.is_empty() => "fenced".into(),
         report::Wait::Fencing(nodes) => format!("fencing of {}", list(nodes)),
+        report::Wait::Programs(nodes) => format!("the end of the programs on {}", list(nodes)),
         report::Wait::Messages(nodes) => format!("start of {}", list(nodes)),
         report::Wait::Halted => "a reset of this node".into(),
     }

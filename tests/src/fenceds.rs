@@ -284,6 +284,7 @@ impl Fenceds {
                 client,
                 mut state,
                 awaits_unfencing,
+                stopping,
             } => {
                 state
                     .victims
@@ -293,6 +294,7 @@ impl Fenceds {
                 let state = FenceState {
                     view: state.view,
                     victims: state.victims.into_iter().collect(),
+                    stopping: stopping.into_iter().collect(),
                 };
                 env.send_line(
                     node,

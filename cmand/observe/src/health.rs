@@ -99,6 +99,10 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         let text = format!("{device} allows two primaries, but would not fence its peer");
         found.add(Check::DRBD_UNFENCED, text);
     }
+    if let Some(kernel) = &snapshot.kernel_without_module {
+        let text = format!("kernel {kernel} lacks Conclave's dlm.ko");
+        found.add(Check::NEXT_KERNEL, text);
+    }
     let rank = |finding: &Finding| Check::ALL.iter().position(|check| *check == finding.check);
     found.all.sort_by_key(rank);
     found.all
@@ -118,6 +122,10 @@ pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)>
         _ if !lockspace.is_blocked() => return None,
         Wait::Quorum => (Check::LOCKSPACE_BLOCKED, "waits for quorum"),
         Wait::Fencing { .. } => (Check::LOCKSPACE_BLOCKED, "waits for fencing"),
+        Wait::Programs { .. } => (
+            Check::LOCKSPACE_RECOVERING,
+            "waits until the programs of a fenced node have ended",
+        ),
         Wait::Halted => (Check::LOCKSPACE_BLOCKED, "waits for a reset of this node"),
         Wait::None
         | Wait::Protocol

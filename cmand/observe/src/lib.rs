@@ -9,6 +9,7 @@ mod drbd;
 pub mod file_systems;
 pub mod health;
 pub mod monitor;
+mod next_kernel;
 pub mod overview;
 mod setup;
 pub mod snapshot;

@@ -2,6 +2,7 @@
 //! Repeated observation for live displays. A slow source never delays the others for long.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -114,7 +115,7 @@ impl Monitor {
     }
 
     /// Queries all nodes for waiting lock requests. `None` while there is no recent answer.
-    /// `redact` withholds paths and process names even if this user may see them.
+    /// `redact` withholds paths, process names and lock names even if this user may see them.
     pub fn waits(&mut self, redact: bool) -> Option<&Waits> {
         let session = Session::new(Daemon::DlmControld, &self.socket, blockers::TIMEOUT);
         let reuse = |waits: &Waits| {
@@ -125,7 +126,7 @@ impl Monitor {
                 return Err(session.error(Cause::Failed, "sent the wrong reply"));
             };
             if redact {
-                report.redact();
+                report.redact(&BTreeSet::new());
             }
             Ok(report.tree())
         })

@@ -35,6 +35,8 @@ pub struct Snapshot {
     pub setup: Setup,
     /// Whether the kernel has a `dlm` module.
     pub has_module: bool,
+    /// The kernel of the next boot, if it lacks Conclave's module and the running one uses that.
+    pub kernel_without_module: Option<String>,
     /// Withdrawals and unfinished mounts.
     pub file_systems: FileSystems,
     /// The dual-primary DRBD devices under a lockspace that have no fencing policy.
@@ -131,6 +133,7 @@ impl Snapshot {
                 setup: Setup::of_node(socket),
                 has_module: has_module(),
                 file_systems: FileSystems::read(Path::new("/")),
+                kernel_without_module: crate::next_kernel::without_module(Path::new("/")),
                 unfenced_drbd: crate::drbd::unfenced_devices(),
                 groupd: cmand_client::health::groupd_warnings(socket),
                 cmand: cmand(&session(Daemon::Cmand), Detail::Full),
@@ -151,6 +154,7 @@ impl Snapshot {
             has_module: has_module(),
             file_systems: FileSystems::read_withdrawals(Path::new("/")),
             unfenced_drbd: Vec::new(),
+            kernel_without_module: None,
             groupd: cmand_client::health::groupd_warnings(socket),
             cmand: cmand(&session(Daemon::Cmand), Detail::Brief),
             fenced: fenced(&session(Daemon::Fenced), Detail::Brief),

@@ -8,6 +8,7 @@ pub mod client;
 #[cfg(feature = "daemon")]
 pub mod daemon;
 pub mod daemons;
+pub mod drbd;
 pub mod events;
 pub mod exit;
 pub mod files;

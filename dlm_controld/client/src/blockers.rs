@@ -33,7 +33,7 @@ pub struct Blockers {
     pub waits: Vec<Waiter>,
     /// Possible deadlocks: sets of waits, by id, that all depend on each other.
     pub cycles: Vec<Vec<usize>>,
-    /// Whether paths and process names were withheld from an unprivileged caller.
+    /// Whether paths, process names and lock names were withheld from an unprivileged caller.
     pub redacted: bool,
     /// Milliseconds since the report was collected. Only unprivileged callers get an older one.
     pub cached_ms: u64,
@@ -145,10 +145,21 @@ impl Waiter {
 }
 
 impl Blockers {
-    /// Removes paths and process names.
-    pub fn redact(&mut self) {
+    /// Removes paths and process names. The names of programs' locks become numbers, except in the
+    /// lockspaces that the reader can open.
+    pub fn redact(&mut self, readable: &BTreeSet<String>) {
         self.redacted = true;
+        let mut numbers = BTreeMap::new();
         for wait in &mut self.waits {
+            let resource = &mut wait.resource;
+            if resource.description.is_none() && !readable.contains(&wait.lockspace) {
+                let name = (std::mem::take(&mut resource.name), resource.name_hex.take());
+                let next = numbers.len() + 1;
+                let number = numbers
+                    .entry((wait.lockspace.clone(), name))
+                    .or_insert(next);
+                resource.name = format!("#{number}");
+            }
             wait.resource.path = None;
             wait.process.name = None;
             for blocker in &mut wait.blockers {

@@ -185,6 +185,11 @@ pub enum Wait {
         /// The nodes to be fenced; empty until fenced has processed the view.
         nodes: Vec<NodeId>,
     },
+    /// Nodes are fenced from their disks, but their programs may still use their locks.
+    Programs {
+        /// Those nodes.
+        nodes: Vec<NodeId>,
+    },
     /// Some members have not confirmed that they stopped.
     Messages {
         /// Members whose message is missing, by ascending id.

@@ -30,6 +30,8 @@ pub struct FenceState {
     pub view: u64,
     /// Nodes that must still be fenced.
     pub victims: BTreeSet<NodeId>,
+    /// Nodes that are fenced only from their disks, and whose programs may not have ended yet.
+    pub stopping: BTreeSet<NodeId>,
 }
 
 /// How a member failed.
@@ -280,6 +282,7 @@ mod tests {
         FenceState {
             view,
             victims: victims.iter().copied().collect(),
+            ..FenceState::default()
         }
     }
 

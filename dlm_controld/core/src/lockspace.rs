@@ -7,6 +7,9 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use dlm_uapi::lock::LSFL_FS;
+use dlm_uapi::lock::LsFlags;
+
 use crate::Departure;
 use crate::GroupView;
 use crate::NodeId;
@@ -115,6 +118,9 @@ pub(crate) struct Past {
 pub(crate) struct Lockspace {
     pub(crate) id: u32,
     pub(crate) flags: u32,
+    /// Its locks protect shared disks, which a fabric-fenced node cannot write to. Those of other
+    /// programs can protect anything.
+    pub(crate) guards_only_disks: bool,
     /// Number of the kernel's last join of this name: an answer that finds nobody says which one it
     /// was for.
     pub(crate) incarnation: u64,
@@ -157,6 +163,7 @@ impl Lockspace {
         Self {
             id: crate::global_id(name),
             flags,
+            guards_only_disks: LsFlags::from_raw(flags).has(LSFL_FS) || name.starts_with("lvm_"),
             incarnation,
             stage: Stage::Waiting,
             kernel: Kernel::Stopped,

@@ -25,6 +25,8 @@ pub enum Wait {
     /// These nodes are not known to be fenced; none listed: fenced has not
     /// processed the view yet.
     Fencing(Vec<NodeId>),
+    /// These nodes are fenced from their disks, but their programs may still use their locks.
+    Programs(Vec<NodeId>),
     /// These members have not sent START.
     Messages(Vec<NodeId>),
     /// This node lost its daemons' connections and starts nothing any more.

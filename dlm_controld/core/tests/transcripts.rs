@@ -187,13 +187,15 @@ impl Player {
             ["quorum", yes] => core.handle_quorum(now, yes == "yes", &mut fx),
             ["remnant"] => core.handle_remnant(now, &mut fx),
             ["unfenced", yes] => core.set_awaits_unfencing(yes != "yes"),
-            ["fence", view, victims] => {
+            ["fence", view, victims, ref stopping @ ..] => {
+                let stopping = stopping.iter().flat_map(|list| nodes(list)).collect();
                 let victims = nodes(victims).into_iter().collect();
                 core.handle_fence(
                     now,
                     FenceState {
                         view: number(view),
                         victims,
+                        stopping,
                     },
                     &mut fx,
                 );

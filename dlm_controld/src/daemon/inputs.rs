@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use cluster_rt::client::ServerFrame;
 use cmand_client::Event;
 use dlm_controld_core::node::Input;
+use dlm_uapi::lock::LSFL_FS;
 
 use super::CmandFrame;
 use super::Daemon;
@@ -14,15 +15,27 @@ use super::parts::moment;
 use crate::kernel::event::KernelEvent;
 use crate::report;
 use crate::settings::DaemonError;
+use crate::withdrawals;
+use crate::withdrawals::gfs2_directory;
 use crate::withdrawals::has_withdrawn;
 use crate::workers::Done;
 use crate::workers::NodesJob;
+
+/// Whether a file system or an array has this lockspace. The in-tree module's join has no flags.
+fn is_on_disk(cluster: &str, lockspace: &str) -> bool {
+    // OCFS2 and md use their UUID.
+    let digits = lockspace.replace('-', "");
+    let is_uuid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_uuid || gfs2_directory(cluster, lockspace).exists()
+}
 
 impl Daemon {
     pub(super) async fn handle_kernel(&mut self, event: KernelEvent) -> Result<(), DaemonError> {
         let input = match event {
             KernelEvent::Join { name, flags } => {
                 tracing::info!(lockspace = name, "join request from the kernel");
+                let is_on_disk = is_on_disk(&self.settings.identity.cluster, &name);
+                let flags = flags | if is_on_disk { LSFL_FS.raw() } else { 0 };
                 Input::Join { name, flags }
             }
             KernelEvent::Leave { name, recover } => {
@@ -65,6 +78,7 @@ impl Daemon {
                     lockspace,
                     "the file system has withdrawn; see the kernel log"
                 );
+                withdrawals::record(&self.settings.identity.cluster, &lockspace);
                 self.feed(Input::Withdrawn(lockspace)).await?;
             }
         }
@@ -228,9 +242,11 @@ impl Daemon {
         if let ServerFrame::Reply { id, reply } = &frame
             && let Some(lockspace) = self.fenced.take_covered(*id)
         {
-            if let Err(refusal) = reply {
-                let text = "cannot join the lockspace: fencing would not protect its disks";
-                tracing::error!(lockspace, %refusal, "{text}");
+            let cluster = &self.settings.identity.cluster;
+            let refusal = reply.as_ref().err().map(ToString::to_string);
+            if let Some(reason) = refusal.or_else(|| withdrawals::refusal(cluster, &lockspace)) {
+                tracing::error!(lockspace, reason, "cannot join the lockspace");
+                self.join_log.refuse(&lockspace, &reason);
                 return self.feed(Input::JoinRefused(lockspace)).await;
             }
             let mut locks = self.locks.clone().lock_owned().await;
@@ -239,7 +255,6 @@ impl Daemon {
         match frame {
             ServerFrame::Event(fenced_client::Event::State(state)) => {
                 let awaits_unfencing = state.awaits_unfencing;
-                self.fenced.needs_cover = state.needs_cover;
                 let state = report::fence_state(&state);
                 tracing::debug!(view = state.view, victims = ?state.victims, "fence state");
                 self.history.victims(moment(), &state.victims);

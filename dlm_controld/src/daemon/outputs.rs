@@ -111,10 +111,7 @@ impl Daemon {
                     .strip_prefix(GROUP_PREFIX)
                     .expect("it is a lockspace's")
                     .to_owned();
-                match self.fenced.needs_cover {
-                    true => self.fenced.cover(lockspace).await,
-                    false => self.join_group(cmand, lockspace).await?,
-                }
+                self.fenced.cover(lockspace).await;
             }
             Effect::GroupLeave { group } => {
                 cmand

@@ -46,6 +46,7 @@ impl Daemon {
                     id,
                     is_privileged: peer.is_privileged(),
                     public_names: self.settings.public_names,
+                    peer,
                     names: Arc::clone(&self.settings.names),
                 });
                 return;

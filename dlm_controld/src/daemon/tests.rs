@@ -303,13 +303,24 @@ impl World {
     fn tell_fence(&self, view: u64, victims: &[u32]) {
         let victims = victims.iter().map(|node| NodeId(*node)).collect();
         let state = fenced_client::State {
-            needs_cover: false,
+            needs_cover: true,
+            stopping: Vec::new(),
             view,
             victims,
             awaits_unfencing: false,
         };
         self.fenced
             .event(self.fenced_client, fenced_client::Event::State(state));
+    }
+
+    /// Finds nothing wrong with the disks of the next lockspace.
+    async fn cover(&mut self) {
+        loop {
+            let request = asked(&mut self.fenced, fenced_client::Reply::Done).await.1;
+            if let fenced_client::Request::Cover { .. } = request {
+                return;
+            }
+        }
     }
 
     /// The next message to fenced about the end of the daemon.
@@ -387,6 +398,7 @@ impl World {
             })
             .unwrap();
         self.echo().await;
+        self.cover().await;
         assert_eq!(self.join_request().await, "dlm:ls:web");
         self.tell(group("dlm:ls:web", 1, &[1, 2], &[1], &[]));
         self.echo().await;
@@ -702,6 +714,7 @@ async fn a_group_that_cmand_refuses_fails_the_join() {
         })
         .unwrap();
     world.echo().await;
+    world.cover().await;
     loop {
         if let Input::Request { client, id, .. } = within(world.cmand.next()).await {
             let kind = cmand_client::RefusalKind::Invalid;
@@ -720,7 +733,6 @@ async fn join_waits_for_its_disks_even_across_a_restart_of_fenced() {
     let mut world = World::new(FakeKernel::default()).await;
     let state = fenced_client::State {
         view: 1,
-        needs_cover: true,
         ..Default::default()
     };
     world
@@ -855,6 +867,7 @@ async fn a_lockspace_that_took_its_answer_early_is_not_abandoned() {
         flags: 0,
     };
     world.events.send(join("next")).unwrap();
+    world.cover().await;
     assert_eq!(world.join_request().await, "dlm:ls:next");
     assert!(!world.lockspaces().await[1].leaving);
 

@@ -5,10 +5,13 @@
 //! answered together, once a second at most, and get the last report again if that was expensive.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_rt::server::ClientId;
+use cluster_rt::server::Peer;
 use dlm_controld_client::Reply;
 use dlm_controld_client::blockers::Blockers;
 use dlm_controld_core::NodeId;
@@ -29,6 +32,7 @@ pub(crate) struct Requester {
     pub(crate) id: u64,
     pub(crate) is_privileged: bool,
     pub(crate) public_names: bool,
+    pub(crate) peer: Peer,
     pub(crate) names: Names,
 }
 
@@ -60,14 +64,51 @@ pub(super) async fn serve(
         } else {
             last.cached_ms = u64::try_from(collected.elapsed().as_millis()).unwrap_or(u64::MAX);
         }
-        let mut redacted = last.clone();
-        redacted.redact();
-        let [full, redacted] = [last.clone(), redacted].map(|one| Reply::Blockers(Box::new(one)));
+        let mut answers = BTreeMap::new();
         for requester in requesters {
-            let sees_names = requester.is_privileged || requester.public_names;
-            reply(&requester, if sees_names { &full } else { &redacted });
+            let sees_all = requester.is_privileged || requester.public_names;
+            let readable = (!sees_all).then(|| readable_lockspaces(requester.peer, &last));
+            let answer = answers.entry(readable).or_insert_with_key(|readable| {
+                let mut report = Box::new(last.clone());
+                readable.iter().for_each(|readable| report.redact(readable));
+                Reply::Blockers(report)
+            });
+            reply(&requester, answer);
         }
     }
+}
+
+/// The lockspaces whose devices this client can open.
+fn readable_lockspaces(peer: Peer, report: &Blockers) -> BTreeSet<String> {
+    let status = std::fs::read(format!("/proc/{}/status", peer.pid)).unwrap_or_default();
+    let groups = groups_in(&String::from_utf8_lossy(&status), peer.uid);
+    let can_open = |name: &String| {
+        std::fs::metadata(format!("/dev/dlm_{name}")).is_ok_and(|device| {
+            let read_write = if device.uid() == peer.uid {
+                0o600
+            } else if groups.contains(&device.gid()) {
+                0o060
+            } else {
+                0o006
+            };
+            device.mode() & read_write == read_write
+        })
+    };
+    let names = report.lockspaces.iter().map(|summary| summary.name.clone());
+    names.filter(can_open).collect()
+}
+
+/// The groups in a process's status. None if its id has meanwhile passed to another user.
+fn groups_in(status: &str, uid: u32) -> Vec<u32> {
+    let ids = |key: &str| -> Vec<u32> {
+        let lines = status.lines().filter_map(|line| line.strip_prefix(key));
+        let words = lines.flat_map(str::split_whitespace);
+        words.filter_map(|word| word.parse().ok()).collect()
+    };
+    if ids("Uid:") != [uid; 4] {
+        return Vec::new();
+    }
+    [ids("Gid:"), ids("Groups:")].concat()
 }
 
 #[cfg(test)]
@@ -77,6 +118,17 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
+
+    #[test]
+    fn groups_count_only_for_the_user_that_has_connected() {
+        let status = "Name:\tx\nUid:\t7\t7\t7\t7\nGid:\t8\t8\t8\t8\nGroups:\t9 10\n";
+        assert!(
+            [8, 9, 10]
+                .iter()
+                .all(|id| groups_in(status, 7).contains(id))
+        );
+        assert!(groups_in(status, 6).is_empty());
+    }
 
     #[tokio::test]
     async fn only_privileged_clients_repeat_an_expensive_round_or_see_names_by_default() {
@@ -103,6 +155,7 @@ mod tests {
                         id,
                         is_privileged,
                         public_names,
+                        peer: Peer { uid: 1, pid: 0 },
                         names,
                     })
                     .unwrap();

@@ -148,6 +148,10 @@ impl Findings {
             Wait::Halted => (0, format!("until {name} is reset")),
             Wait::Fencing { nodes } if nodes.is_empty() => (2, format!("for fenced on {name}")),
             Wait::Fencing { nodes } => (1, self.until_fenced(nodes)),
+            Wait::Programs { nodes } => {
+                let nodes = self.list(nodes);
+                (1, format!("until the programs on {nodes} have ended"))
+            }
             Wait::Stop => (2, format!("for the kernel of {name} to stop the lockspace")),
             Wait::Protocol | Wait::Group | Wait::Announcement | Wait::View => {
                 (3, format!("for a membership change on {name}"))

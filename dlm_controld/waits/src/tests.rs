@@ -250,9 +250,14 @@ fn hostile_names_stay_text_and_redaction_leaves_none() {
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
-    let mut report = cluster.findings.report();
-    report.redact();
-    assert!(!serde_json::to_string(&report).unwrap().contains("secret"));
+    for readable in ["web", "other"] {
+        let mut report = cluster.findings.report();
+        report.redact(&[readable.to_owned()].into());
+        let text = serde_json::to_string(&report).unwrap();
+        assert!(!text.contains("secret"));
+        let names = ["<b>", "ff00"].map(|name| text.contains(name));
+        assert_eq!(names, [readable == "web"; 2]);
+    }
 }
 
 #[test]

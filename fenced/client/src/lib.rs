@@ -57,9 +57,16 @@ pub enum Request {
     History,
     /// The LUNs of all nodes. Anybody may ask.
     Storage,
-    /// Protect the LUNs of a lockspace that is about to start. Answered when this node may write to
-    /// them, and refused if reservations cannot protect one, or have not after 30 s with quorum.
+    /// Check the disks of a lockspace that is about to start. Answered when this node may write to
+    /// them. Refused if one is unsafe to share, if reservations cannot protect one, or if they have
+    /// not after 30 s with quorum.
     Cover {
+        /// The name of the lockspace.
+        lockspace: String,
+    },
+    /// Have reservations protect the LUNs that a running lockspace has gained. Answered like
+    /// [`Request::Cover`].
+    Extend {
         /// The name of the lockspace.
         lockspace: String,
     },
@@ -162,6 +169,7 @@ impl Request {
             | Self::Validate { .. }
             | Self::Dump
             | Self::Cover { .. }
+            | Self::Extend { .. }
             | Self::Subscribe { .. }
             | Self::Fence { .. }
             | Self::EnsureFenced { .. }
@@ -240,9 +248,13 @@ pub struct State {
     /// would fail, so it must not join a lockspace.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_unfencing: bool,
-    /// The cluster uses reservations, so [`Request::Cover`] must precede each lockspace's join.
+    /// Always true. Without it, a dlm_controld of 0.5.0 that outlives a restart of fenced would
+    /// join lockspaces without [`Request::Cover`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_cover: bool,
+    /// Fabric-fenced nodes whose programs may not have noticed yet, and may still use their locks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopping: Vec<NodeId>,
 }
 
 /// How a victim was cleared.

@@ -10,6 +10,7 @@ pub mod order;
 mod published;
 mod reload;
 mod requests;
+mod stopping;
 mod unfencing;
 
 pub use io::Caller;
@@ -24,10 +25,12 @@ pub use io::Settings;
 pub use io::Stored;
 
 use self::clients::Clients;
+use self::clients::News;
 use self::context::Context;
 use self::published::Published;
 use self::reload::Reload;
 use self::requests::Requests;
+use self::stopping::Stopping;
 use self::unfencing::Unfencing;
 use crate::Instant;
 use crate::NodeId;
@@ -70,6 +73,7 @@ struct Parts {
     plugs: Plugs,
     reload: Reload,
     published: Published,
+    stopping: Stopping,
 }
 
 impl Node {
@@ -95,6 +99,7 @@ impl Node {
             sureties,
             plugs: Plugs::default(),
             published: Published::default(),
+            stopping: Stopping::default(),
         };
         Self { domain, parts }
     }
@@ -129,6 +134,7 @@ impl Node {
                 .debts
                 .next_timeout(|node| self.domain.activity(node)),
             self.parts.plugs.next_timeout(&self.domain),
+            self.parts.stopping.next_timeout(),
         ];
         all.into_iter().flatten().min()
     }
@@ -202,7 +208,11 @@ impl Parts {
     fn route(&mut self, cx: &mut Context, input: Input) {
         let (now, domain, fx) = (cx.now, &mut *cx.domain, &mut cx.effects);
         match input {
-            Input::View(view) => domain.handle_view(now, view, fx),
+            Input::View(view) => {
+                self.stopping
+                    .note_view(now, &view, domain.config().detection_ms);
+                domain.handle_view(now, view, fx);
+            }
             Input::Quorum(is_quorate) => domain.handle_quorum(now, is_quorate, fx),
             Input::Group(group) => {
                 self.sureties.handle_group(now, &group, &mut self.debts);
@@ -280,11 +290,12 @@ impl Parts {
     }
 
     fn route_request(&mut self, cx: &mut Context, caller: Caller, request: Request) {
-        let awaits_unfencing = self.awaits_unfencing();
+        if matches!(request, Request::Subscribe) {
+            self.publish(cx);
+        }
         let (requests, clients) = (&mut self.requests, &mut self.clients);
         match request {
             Request::Subscribe => {
-                clients.publish(cx, awaits_unfencing);
                 cx.out.push(Output::Reply(caller, Reply::Done));
                 clients.subscribe(cx, caller.client);
             }
@@ -335,10 +346,19 @@ impl Parts {
         self.announce(cx);
         let questions = self.plugs.poll(cx.now, cx.domain, &mut cx.effects);
         cx.out.extend(questions.into_iter().map(Output::Plug));
-        self.clients.publish(cx, self.awaits_unfencing());
+        self.publish(cx);
         self.published.update(cx);
         self.requests.poll(cx, &self.reload);
         self.route_effects(cx);
+    }
+
+    fn publish(&mut self, cx: &mut Context) {
+        let news = News {
+            state: cx.domain.state(),
+            awaits_unfencing: self.awaits_unfencing(),
+            stopping: self.stopping.nodes(cx.now, cx.domain),
+        };
+        self.clients.publish(cx, news);
     }
 
     fn pay_debts(&mut self, cx: &mut Context) {

@@ -80,11 +80,13 @@ impl Daemon {
                 client,
                 state,
                 awaits_unfencing,
+                stopping,
             } => {
                 let state = fenced_client::State {
                     view: state.view,
                     victims: state.victims,
-                    needs_cover: self.settings.storage.scheme.is_some(),
+                    needs_cover: true,
+                    stopping,
                     awaits_unfencing,
                 };
                 self.server

@@ -87,6 +87,10 @@ impl Daemon {
                 let request = self.storage.add(storage::Requester::Client(requester));
                 Route::Storage(storage_core::Input::Cover { request, lockspace })
             }
+            Request::Extend { lockspace } => {
+                let request = self.storage.add(storage::Requester::Client(requester));
+                Route::Storage(storage_core::Input::Extend { request, lockspace })
+            }
             Request::Dump => Route::Reply(Reply::Dump(self.log.dump())),
             Request::GiveWay => self.give_way().map(|()| Route::Reply(Reply::Done))?,
             Request::Plan { node } if self.settings.watchdog.is_some() => {

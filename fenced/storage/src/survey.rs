@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use cluster_rt::drbd;
 use storage_core::disk::Disk;
 use storage_core::disk::LunId;
 use storage_core::disk::Protocol;
@@ -74,11 +75,40 @@ impl Surveyor {
             }
         }
         Survey {
+            refusals: drbd_refusals(&walk.disks, &scope.starting, drbd::unfenced_devices),
             disks: walk.disks,
             errors,
             unresolved: self.groups.unresolved(),
         }
     }
+}
+
+/// The starting lockspaces that would use a DRBD device without a fencing policy.
+fn drbd_refusals(
+    disks: &BTreeMap<LunId, Disk>,
+    starting: &BTreeSet<String>,
+    find_unfenced: fn() -> Vec<String>,
+) -> BTreeMap<String, String> {
+    let unfenced = std::cell::LazyCell::new(find_unfenced);
+    let mut refusals = BTreeMap::new();
+    for lockspace in starting {
+        let used = disks
+            .values()
+            .filter(|disk| disk.users.contains_key(lockspace));
+        let mut devices = used.flat_map(|disk| &disk.paths).map(|path| &path.name);
+        if let Some(device) =
+            devices.find(|name| name.starts_with("drbd") && unfenced.contains(name))
+        {
+            let reason = format!(
+                "{device} allows two primaries without fencing, so its copies could diverge; add \
+                 `disk {{ fencing resource-and-stonith; }}` and `handlers {{ fence-peer \
+                 /usr/share/conclave/drbd-fence-peer; }}` to its resource on both nodes, and run \
+                 `drbdadm adjust all`"
+            );
+            refusals.insert(lockspace.clone(), reason);
+        }
+    }
+    refusals
 }
 
 struct Walk<'a> {

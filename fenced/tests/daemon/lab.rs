@@ -155,7 +155,12 @@ pub(crate) async fn until(connection: &mut fenced_client::Connection, wanted: &S
             .unwrap()
             .unwrap();
         if let cluster_rt::client::ServerFrame::Event(fenced_client::Event::State(state)) = frame
-            && state == *wanted
+            && (state.view, &state.victims) == (wanted.view, &wanted.victims)
+            && state.awaits_unfencing == wanted.awaits_unfencing
+            && wanted
+                .stopping
+                .iter()
+                .all(|node| state.stopping.contains(node))
         {
             return;
         }
@@ -192,7 +197,8 @@ pub(crate) fn state(view: u64, victims: &[u32]) -> State {
         view,
         victims: victims.iter().map(|id| NodeId(*id)).collect(),
         awaits_unfencing: false,
-        needs_cover: false,
+        needs_cover: true,
+        stopping: Vec::new(),
     }
 }
 
@@ -241,6 +247,19 @@ impl Lab {
     /// Waits for this state.
     pub(crate) async fn until(&mut self, view: u64, victims: &[u32]) {
         until(&mut self.client, &state(view, victims)).await;
+    }
+
+    /// Waits until a node is fenced from its disks, while its programs may still run.
+    pub(crate) async fn until_cut_off(&mut self, view: u64, node: u32) {
+        let stopping = vec![NodeId(node)];
+        until(
+            &mut self.client,
+            &State {
+                stopping,
+                ..state(view, &[])
+            },
+        )
+        .await;
     }
 
     /// Nodes are gone from the next view, and become victims.

@@ -50,7 +50,7 @@ async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it()
     lab.fail(2, &[1, 3], &[2]).await;
     let done = lab.cmand.relay().await;
     assert!(done.contains(r#""cut_off":"fenced""#), "{done}");
-    lab.until(2, &[]).await;
+    lab.until_cut_off(2, 2).await;
     let (node, boot) = (NodeId(2), member(2).boot);
     assert_eq!(lab.cmand.kept_out().await, [(node, None)]);
     assert!(lab.status().await.contains(r#""cut_off":true"#));
@@ -82,7 +82,7 @@ async fn what_was_agreed_on_outlives_all_fence_daemons() {
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
     lab.cmand.relay().await;
-    lab.until(2, &[]).await;
+    lab.until_cut_off(2, 2).await;
     assert_eq!(lab.cmand.kept_out().await, [(NodeId(2), None)]);
     // The second victim is not fenced when the last daemon dies.
     agent(&dir, "exit 1");

@@ -119,7 +119,11 @@ async fn remove_policy(node: &Node) -> Result<()> {
     sh(node, "! cman_tool health | grep DRBD").await?;
     sh(node, "drbdsetup disk-options 0 --fencing=dont-care").await?;
     expect(node, "cman_tool health", 2, "DRBD_UNFENCED").await?;
-    sh(node, "drbdadm adjust shared").await.map(drop)
+    sh(node, "umount /srv/shared && ! mount /srv/shared").await?;
+    sh(node, "dmesg | grep 'refused: drbd0 .*resource-and-stonith'").await?;
+    sh(node, "drbdadm adjust shared && mount /srv/shared")
+        .await
+        .map(drop)
 }
 
 /// The node is a quorate member, so only the handler keeps it from resetting its peer.

@@ -6,9 +6,6 @@ use std::collections::BTreeMap;
 use storage_core::Key;
 use storage_core::model::Target;
 
-/// The key of a machine that is no node.
-const RETIRED_KEY: Key = Key(0x7e7);
-
 /// The key of a node under an earlier configuration.
 fn former_key(node: u32) -> Key {
     Key(0xf00 + u64::from(node))
@@ -35,7 +32,7 @@ pub(crate) struct Initiator {
 }
 
 impl San {
-    /// With every second seed, the LUN has a retired machine's key and the nodes' former keys.
+    /// With every second seed, the LUN has the nodes' former keys.
     pub(crate) fn new(seed: u64, nodes: u32) -> Self {
         let mut san = Self {
             is_migrated: seed % 2 == 1,
@@ -43,7 +40,6 @@ impl San {
         };
         if san.is_migrated {
             let registrations = &mut san.target.registrations;
-            registrations.insert((nodes + 1, 0), RETIRED_KEY);
             for node in 1..=nodes {
                 registrations.insert((node, 1), former_key(node));
             }

@@ -43,6 +43,7 @@ fn healthy() -> Snapshot {
         has_module: true,
         file_systems: Default::default(),
         unfenced_drbd: Vec::new(),
+        kernel_without_module: None,
         groupd: Vec::new(),
         cmand: Ok(Cmand {
             status,

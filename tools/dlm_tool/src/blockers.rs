@@ -37,7 +37,7 @@ pub(crate) fn print(
         writeln!(out, "{}{label}{}", "  ".repeat(line.depth), line.text)?;
     }
     if report.redacted && !report.waits.is_empty() {
-        writeln!(out, "run as root to see process names and paths")?;
+        writeln!(out, "run as root to see all names and paths")?;
     }
     Ok(())
 }

@@ -125,6 +125,7 @@ pub(crate) fn wait(lockspace: &Lockspace) -> Option<String> {
         Wait::View => "ringid",
         Wait::Quorum => "quorum",
         Wait::Fencing { .. } => "fencing",
+        Wait::Programs { .. } => "programs",
         Wait::Protocol => "protocol",
         Wait::Group => "group",
         Wait::Stop => "stop",

@@ -564,6 +564,7 @@ mod tests {
             "ack",
             "watchdog test",
             "storage release",
+            "storage extend",
         ];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }

@@ -43,6 +43,12 @@ pub(crate) enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Wait until reservations protect the active volumes of a shared group; for udev
+    #[command(hide = true)]
+    Extend {
+        /// Name of the volume group
+        group: String,
+    },
 }
 
 impl Command {
@@ -57,6 +63,10 @@ impl Command {
                 config,
                 yes,
             } => release(options, device, config, *yes),
+            Self::Extend { group } => {
+                let lockspace = format!("lvm_{group}");
+                crate::ask(options, &Request::Extend { lockspace }).map(drop)
+            }
         }
     }
 }

@@ -76,6 +76,7 @@ checks! {
     DRBD_UNFENCED: Critical, "set `fencing resource-and-stonith` and a fence-peer handler";
     STORAGE_VOLATILE: Warning, "enable persistent reservations on the target, or fence by power";
     STORAGE_DEGRADED: Warning, "run `fence_tool storage status` and `multipath -ll`";
+    NEXT_KERNEL: Warning, "run `dkms autoinstall -k RELEASE` before you reboot";
     MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
     LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
     FS_RECOVERING: Warning, "if this lasts, read the kernel log of each node that has it mounted";

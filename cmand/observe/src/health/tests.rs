@@ -51,6 +51,7 @@ fn healthy() -> Snapshot {
         groupd: Vec::new(),
         file_systems: FileSystems::default(),
         unfenced_drbd: Vec::new(),
+        kernel_without_module: None,
         cmand: Ok(cmand),
         fenced: Ok(Fenced {
             status,
@@ -122,6 +123,9 @@ fn each_fault_fails_its_own_check() {
         it.file_systems.recovering.push("alpha:web".into())
     });
     fails("DRBD_UNFENCED", |it| it.unfenced_drbd.push("drbd0".into()));
+    fails("NEXT_KERNEL", |it| {
+        it.kernel_without_module = Some("7.4".into())
+    });
     fails("FS_WITHDRAWN", |it| {
         it.file_systems.withdrawn.push("alpha:web".into())
     });

@@ -2,6 +2,7 @@
 //! The conditions under which a lockspace goes on: the rule this crate is for. This module only
 //! reads; the caller acts on the answer.
 
+use crate::NodeId;
 use crate::in_tree::Module;
 use crate::lockspace::Kernel;
 use crate::lockspace::Lockspace;
@@ -138,7 +139,7 @@ impl Controld {
             return Some(Wait::Fencing(unnoticed.iter().copied().collect()));
         }
         if !change.sent {
-            return None;
+            return self.running_programs(lockspace, |node| lockspace.failures.contains_key(node));
         }
         let missing = change.missing();
         if !missing.is_empty() {
@@ -149,9 +150,23 @@ impl Controld {
         }
         // Nobody here knows who failed before: any victim may be one of them.
         match self.fencing.outstanding(change.view) {
-            Some(outstanding) if outstanding.is_empty() => None,
+            Some(outstanding) if outstanding.is_empty() => {
+                self.running_programs(lockspace, |_| true)
+            }
             Some(outstanding) => Some(Wait::Fencing(outstanding.into_iter().collect())),
             None => Some(Wait::Fencing(Vec::new())),
         }
+    }
+
+    /// The wait for the fabric-fenced nodes that `had_locks` in this lockspace, if there is one.
+    fn running_programs(
+        &self,
+        lockspace: &Lockspace,
+        had_locks: impl Fn(&NodeId) -> bool,
+    ) -> Option<Wait> {
+        let stopping = self.fencing.state().stopping.iter().copied();
+        let nodes = Vec::from_iter(stopping.filter(had_locks));
+        let must_wait = !lockspace.guards_only_disks && !nodes.is_empty();
+        must_wait.then_some(Wait::Programs(nodes))
     }
 }

@@ -815,7 +815,7 @@ impl Cluster {
         if lies {
             state = FenceState {
                 view: u64::MAX,
-                victims: BTreeSet::new(),
+                ..FenceState::default()
             };
         }
         let mut fx = Vec::new();
@@ -893,6 +893,7 @@ impl Fenced {
         FenceState {
             view: self.view,
             victims: self.victims.clone(),
+            ..FenceState::default()
         }
     }
 }

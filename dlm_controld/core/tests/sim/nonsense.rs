@@ -62,6 +62,7 @@ fn fence_state(rng: &mut Random) -> FenceState {
     FenceState {
         view: rng.index(3) as u64,
         victims: victim.into_iter().collect(),
+        ..FenceState::default()
     }
 }
 

@@ -6,15 +6,23 @@ use std::collections::BTreeSet;
 
 use super::context::Context;
 use super::io::Output;
+use crate::NodeId;
 use crate::domain::State;
+
+/// What subscribers are told; see [`Output::State`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct News {
+    pub(super) state: State,
+    pub(super) awaits_unfencing: bool,
+    pub(super) stopping: Vec<NodeId>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     subscribers: BTreeSet<u64>,
     /// The clients whose end gets this node fenced, each with its reason.
     critical: BTreeMap<u64, String>,
-    /// The last published state, and whether unfencing was pending.
-    published: (State, bool),
+    published: News,
 }
 
 impl Clients {
@@ -47,21 +55,21 @@ impl Clients {
         self.critical.remove(&client);
     }
 
-    pub(super) fn publish(&mut self, cx: &mut Context, awaits_unfencing: bool) {
-        let new = (cx.domain.state(), awaits_unfencing);
-        if new != self.published {
-            self.published = new;
+    pub(super) fn publish(&mut self, cx: &mut Context, news: News) {
+        if news != self.published {
+            self.published = news;
             cx.out
                 .extend(self.subscribers.iter().map(|it| self.state_for(*it)));
         }
     }
 
     fn state_for(&self, client: u64) -> Output {
-        let (state, awaits_unfencing) = self.published.clone();
+        let news = self.published.clone();
         Output::State {
             client,
-            state,
-            awaits_unfencing,
+            state: news.state,
+            awaits_unfencing: news.awaits_unfencing,
+            stopping: news.stopping,
         }
     }
 }

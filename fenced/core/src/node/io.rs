@@ -218,6 +218,8 @@ pub enum Output {
         client: u64,
         state: State,
         awaits_unfencing: bool,
+        /// The fabric-fenced nodes whose programs may still use their locks.
+        stopping: Vec<NodeId>,
     },
     /// Answer a request.
     Reply(Caller, Reply),

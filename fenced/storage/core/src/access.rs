@@ -28,7 +28,6 @@ use crate::disk::Path;
 use crate::disk::Reservations;
 use crate::disk::Type;
 use crate::io::Outbox;
-use crate::keys::KeyCounts;
 
 /// The most changes in one round, in case a target accepts them without effect.
 const BUDGET: u32 = 16;
@@ -65,10 +64,6 @@ pub(crate) struct Access {
     round: u64,
     /// The part of [`BUDGET`] that this round has used.
     spent: u32,
-    /// The unknown keys of the newest read. Every valid verification began after they were read.
-    unknown: KeyCounts,
-    /// Those of them that are proved to be on none of this node's paths.
-    disowned: KeyCounts,
     abort: Abort,
     /// Why a read or verification has failed, until a verification succeeds.
     read_error: Option<Error>,
@@ -138,10 +133,6 @@ impl Access {
         self.multipathd.error()
     }
 
-    pub(crate) fn disowned(&self) -> &KeyCounts {
-        &self.disowned
-    }
-
     fn pending(&self) -> impl Iterator<Item = Pending> {
         self.paths.values().filter_map(|nexus| nexus.pending)
     }
@@ -198,39 +189,11 @@ impl Access {
         self.paths
             .retain(|path, nexus| disk.paths.contains(path) || nexus.pending.is_some());
         for path in &disk.paths {
-            if !self.paths.contains_key(path) {
-                self.paths.insert(path.clone(), Nexus::default());
-                // The target may have kept a former key for this path.
-                self.disowned.clear();
-            }
+            self.paths.entry(path.clone()).or_default();
         }
         if self.key != key {
             self.key = key;
             self.verify_again(out);
-        }
-    }
-
-    /// Finds out which of the `unknown` keys of the newest read cannot be this node's.
-    ///
-    /// A path has one key. So if all paths are verified after that read, none has an unknown key.
-    /// That stays true when a path fails, or when a fencing removes its key.
-    pub(crate) fn disown(&mut self, disk: &Disk, unknown: KeyCounts, out: &mut Outbox) {
-        if unknown != self.unknown {
-            self.disowned
-                .retain(|key, count| unknown.get(key) == Some(count));
-            self.unknown = unknown;
-            self.verify_again(out);
-        }
-        // `is_registered` excuses a failed path, which can return with a former key.
-        let is_verified = |nexus: &Nexus| nexus.status == Status::Registered;
-        let has_own_key_everywhere =
-            self.is_registered(disk) && self.paths.values().all(is_verified);
-        if has_own_key_everywhere {
-            self.disowned = self.unknown.clone();
-        }
-        // multipathd registers its key on a restored path, if the LUN still has that key.
-        if let Some(Error::OtherKey(key)) = self.multipathd.error() {
-            self.disowned.remove(key);
         }
     }
 

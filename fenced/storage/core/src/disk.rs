@@ -74,6 +74,8 @@ pub struct Survey {
     pub errors: Vec<String>,
     /// The lockspaces whose disks are still being looked up.
     pub unresolved: BTreeSet<String>,
+    /// The starting lockspaces whose disks are unsafe to share, each with the reason.
+    pub refusals: BTreeMap<String, String>,
 }
 
 /// What a survey includes, beside the kernel's lockspaces.

@@ -51,8 +51,10 @@ pub enum Input {
         node: NodeId,
         limit_ms: u64,
     },
-    /// Protect the LUNs of a lockspace that is about to start.
+    /// Check and protect the disks of a lockspace that is about to start.
     Cover { request: u64, lockspace: String },
+    /// Protect the LUNs that a running lockspace has gained.
+    Extend { request: u64, lockspace: String },
 }
 
 /// An action for the driver.

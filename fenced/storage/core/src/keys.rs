@@ -61,9 +61,6 @@ impl fmt::Display for Key {
     }
 }
 
-/// Keys, each with the number of its registrations on a LUN.
-pub(crate) type KeyCounts = BTreeMap<Key, usize>;
-
 /// How a cluster uses reservations, as one node needs to know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheme {
@@ -71,7 +68,7 @@ pub struct Scheme {
     pub cluster: String,
     /// The configured nodes.
     pub nodes: BTreeSet<NodeId>,
-    /// No device names a stock agent. Those keep their reservation type, and tolerate more.
+    /// No device names a stock agent. Those keep their keys and reservation type.
     pub is_native: bool,
     /// The listed device files, each with this node's configured key for it.
     pub listed: BTreeMap<String, Option<Key>>,
@@ -159,17 +156,6 @@ impl Scheme {
             .iter()
             .copied()
             .find(|key| !has_joined || self.owner(*key).is_none())
-    }
-
-    /// The keys on a LUN that belong to no node.
-    pub(crate) fn unknown_keys(&self, state: &Reservations) -> KeyCounts {
-        let mut counts = KeyCounts::new();
-        for key in &state.keys {
-            if self.owner(*key).is_none() {
-                *counts.entry(*key).or_default() += 1;
-            }
-        }
-        counts
     }
 
     pub(crate) fn key_of(&self, node: NodeId, state: &Reservations) -> Option<Key> {

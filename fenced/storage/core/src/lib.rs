@@ -13,8 +13,7 @@
 //! 4. A LUN is reserved only when every member that uses or reads it has registered its paths.
 //! 5. The only keys that are removed are those of victims, of fenced nodes, of removed nodes, and
 //!    of this node's earlier boots.
-//! 6. An exclusion succeeds beside an unknown key only if every member and every victim has
-//!    verified all its paths since it read that key.
+//! 6. No exclusion succeeds beside a key that the configuration does not have.
 //! 7. An exclusion succeeds only if every path that answers shows the LUN reserved, and without a
 //!    key of the victim.
 //!

@@ -170,12 +170,6 @@ impl Lun {
         }
         self.access
             .update(&self.disk, self.own_key(cx, scheme), out);
-        if let Some(state) = self.access.state()
-            && !scheme.is_native
-        {
-            let unknown = scheme.unknown_keys(state);
-            self.access.disown(&self.disk, unknown, out);
-        }
         self.access.recheck_dissent(out);
         self.access.verify(cx.now, &self.disk, out);
         let Some(change) = self.next_change(cx, scheme, demands.targets) else {

@@ -16,7 +16,7 @@ use crate::Key;
 use crate::STALL_MS;
 use crate::disk::LunId;
 
-/// The most users, paths or unknown keys that an entry lists.
+/// The most users or paths that an entry lists.
 pub(crate) const LIST_LIMIT: usize = 32;
 
 /// A node's LUNs.
@@ -57,10 +57,6 @@ pub struct LunClaim {
     pub registered: bool,
     /// The names by which the target knows the node.
     pub initiators: BTreeSet<String>,
-    /// The unknown keys that are on none of the node's paths, each with the number of registrations
-    /// that it had when the node proved that.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub disowned: Vec<(Key, usize)>,
 }
 
 /// A node's state of one LUN.
@@ -104,7 +100,7 @@ impl Entry {
             .chain(self.problems.iter().map(|(_, text)| text))
             .chain([id]);
         let text_bytes: usize = texts.map(|text| 2 * text.len() + 20).sum();
-        320 + text_bytes + 48 * self.claim.disowned.len()
+        320 + text_bytes
     }
 }
 

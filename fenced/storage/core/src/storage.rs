@@ -17,6 +17,7 @@ use crate::announcer::Announcer;
 use crate::announcer::Claims;
 use crate::context::Context;
 use crate::covers::Covers;
+use crate::covers::Stage;
 use crate::disk::LunId;
 use crate::disk::Outcome;
 use crate::eviction::Eviction;
@@ -124,6 +125,16 @@ impl Storage {
                 self.local.exclusions.insert(request, exclusion);
             }
             Input::Cover { request, lockspace } => self.local.begin_cover(now, request, lockspace),
+            Input::Extend { request, .. } if self.settings.scheme.is_none() => {
+                self.local.out.push(Output::Answer(request, Ok(())));
+            }
+            Input::Extend { request, lockspace } => {
+                let local = &mut self.local;
+                local
+                    .covers
+                    .add(now, request, lockspace, Stage::Running, &mut local.out);
+                local.surveys.request();
+            }
         }
     }
 
@@ -226,7 +237,8 @@ impl Local {
                 lun.invalidate(&mut self.out);
             }
         }
-        self.covers.add(now, request, lockspace, &mut self.out);
+        self.covers
+            .add(now, request, lockspace, Stage::Starting, &mut self.out);
         self.surveys.request();
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Surveys {
     errors: Vec<String>,
     /// See [`Survey::unresolved`].
     unresolved: BTreeSet<String>,
+    /// See [`Survey::refusals`].
+    refusals: BTreeMap<String, String>,
 }
 
 impl Surveys {
@@ -64,6 +66,11 @@ impl Surveys {
     /// Whether a survey that began after this logical time has found a lockspace's disks.
     pub(crate) fn has_resolved(&self, lockspace: &str, since: u64) -> bool {
         self.last.is_some_and(|last| last.number > since) && !self.unresolved.contains(lockspace)
+    }
+
+    /// Why the last survey has found the disks of a starting lockspace unsafe.
+    pub(crate) fn refusal(&self, lockspace: &str) -> Option<&String> {
+        self.refusals.get(lockspace)
     }
 
     /// Whether the last survey had the disks of all volume groups that it asked for.
@@ -128,6 +135,7 @@ impl Surveys {
     fn apply(&mut self, survey: Survey, luns: &mut BTreeMap<LunId, Lun>, out: &mut Outbox) {
         self.errors = survey.errors;
         self.unresolved = survey.unresolved;
+        self.refusals = survey.refusals;
         luns.retain(|id, lun| survey.disks.contains_key(id) || lun.is_registering());
         for (id, disk) in survey.disks {
             let lun = luns.entry(id).or_insert_with_key(|id| Lun::new(id.clone()));

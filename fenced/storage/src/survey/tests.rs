@@ -182,3 +182,19 @@ fn listed_partition_names_a_disk_without_a_wwid() {
     let path = survey.disks["/dev/part"].paths.first().unwrap();
     assert_eq!((&*path.name, path.protocol), ("sdc", Protocol::Scsi));
 }
+
+#[test]
+fn only_a_starting_lockspace_on_an_unfenced_drbd_is_refused() {
+    let disk = |lockspace: &str, device: &str| {
+        let disk = Disk {
+            paths: [Sysfs("/nonexistent".into()).path(device)].into(),
+            users: [(lockspace.to_owned(), String::new())].into(),
+            ..Disk::default()
+        };
+        (device.to_owned(), disk)
+    };
+    let disks = [disk("a", "drbd0"), disk("b", "drbd1"), disk("c", "drbd2")].into();
+    let starting = ["a".to_owned(), "b".to_owned()].into();
+    let refusals = drbd_refusals(&disks, &starting, || vec!["drbd0".into(), "drbd2".into()]);
+    assert_eq!(Vec::from_iter(refusals.keys()), ["a"]);
+}

@@ -88,7 +88,7 @@ impl Profile {
             format!(
                 "the watchdog is softdog ({SOFTDOG:?}), a kernel timer: if the kernel hangs, \
                  this node can count as fenced without being reset; select a hardware watchdog \
-                 with identity in [watchdog]"
+                 with identity in [watchdog], or with --watchdog of `cman_tool init`"
             )
         })
     }

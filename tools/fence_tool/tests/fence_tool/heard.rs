@@ -76,6 +76,7 @@ async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
             | Request::IsFenced { .. }
             | Request::Storage
             | Request::Cover { .. }
+            | Request::Extend { .. }
             | Request::Unfence { .. }) => panic!("{other:?}"),
         };
         fenced.reply(client, id, reply);

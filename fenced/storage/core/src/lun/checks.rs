@@ -7,7 +7,6 @@ use cmand_view::NodeId;
 
 use super::Lun;
 use super::changes::is_obsolete;
-use crate::Key;
 use crate::Scheme;
 use crate::access::Abort;
 use crate::context::Context;
@@ -18,9 +17,6 @@ use crate::obstacle::Obstacle;
 use crate::obstacle::refuse;
 use crate::obstacle::wait;
 
-pub(super) const UNKNOWN_KEY_REMEDY: &str =
-    "if it is a retired machine's, remove it with `sg_persist --out --preempt`";
-
 /// The end of a message: the target's error, if there is one.
 fn cause(error: Option<&Error>) -> String {
     error.map(|error| format!(": {error}")).unwrap_or_default()
@@ -29,16 +25,8 @@ fn cause(error: Option<&Error>) -> String {
 impl Lun {
     /// Checks that this node may begin to write.
     pub(crate) fn check_usable(&self, cx: &Context, scheme: &Scheme) -> Result<(), Obstacle> {
-        let state = self.access.fresh_state(cx.now);
-        let result = self.check_protected(cx, scheme, state);
-        let Err(obstacle) = result else {
-            return self.check_all_paths_read(cx);
-        };
-        // A mount that worked with a stock agent still does. Fencing fails while it is unprotected.
-        if !scheme.is_native && obstacle.is_final {
-            return Ok(());
-        }
-        Err(obstacle)
+        self.check_protected(cx, scheme, self.access.fresh_state(cx.now))?;
+        self.check_all_paths_read(cx)
     }
 
     /// Checks that a victim cannot write.
@@ -79,7 +67,7 @@ impl Lun {
             }),
             "invariant 7"
         );
-        self.check_unknown_keys(cx, scheme, state)
+        self.check_owners(scheme, state)
     }
 
     /// Checks that all of this node's paths can write, and that the LUN could be fenced.
@@ -155,9 +143,7 @@ impl Lun {
             let cause = cause(self.access.read_error());
             return wait(format!("LUN {id} does not answer{cause}"));
         };
-        // A stock agent's name tolerates foreign keys on a LUN that this node may join.
-        let must_be_ours_alone = scheme.is_native && scheme.has_joined(state);
-        if must_be_ours_alone || !self.may_join(scheme, state) {
+        if scheme.has_joined(state) || !self.may_join(scheme, state) {
             self.check_owners(scheme, state)?;
         }
         match state.reserved {
@@ -225,52 +211,17 @@ impl Lun {
         Ok(())
     }
 
-    /// Establishes invariant 6. An unknown key could be one that a node had under an earlier
-    /// configuration. With a stock agent's name, it is tolerated if every member and every victim
-    /// has disowned it.
-    pub(super) fn check_unknown_keys(
+    /// Checks that all keys are this cluster's, which is invariant 6. An unknown key could be one
+    /// that a node had under an earlier configuration.
+    pub(super) fn check_owners(
         &self,
-        cx: &Context,
         scheme: &Scheme,
         state: &Reservations,
     ) -> Result<(), Obstacle> {
-        if scheme.is_native || !scheme.has_joined(state) {
-            return self.check_owners(scheme, state);
-        }
-        let mut nodes = cx.cluster.survivors();
-        nodes.extend(cx.cluster.victims.keys());
-        for (key, count) in scheme.unknown_keys(state) {
-            let could_own = |node: &&NodeId| !self.has_disowned(cx, **node, key, count);
-            if let Some(node) = nodes.iter().find(could_own) {
-                return refuse(format!(
-                    "LUN {} has the key {key}, which could be a former key of node {node}; \
-                     {UNKNOWN_KEY_REMEDY}",
-                    self.id
-                ));
-            }
-        }
-        debug_assert!(
-            scheme.unknown_keys(state).into_iter().all(|(key, count)| {
-                let mut victims = cx.cluster.victims.keys();
-                victims.all(|victim| self.has_disowned(cx, *victim, key, count))
-            }),
-            "invariant 6"
-        );
-        Ok(())
-    }
-
-    /// Whether a node's last report shows that it has none of the `count` registrations of a key.
-    /// With another count, the node may have registered the key since.
-    fn has_disowned(&self, cx: &Context, node: NodeId, key: Key, count: usize) -> bool {
-        let entry = cx.peers.entry(node, &self.id);
-        entry.is_some_and(|entry| entry.claim.disowned.contains(&(key, count)))
-    }
-
-    /// Checks that all keys are this cluster's.
-    fn check_owners(&self, scheme: &Scheme, state: &Reservations) -> Result<(), Obstacle> {
         match scheme.foreign_key(state) {
             Some(key) => refuse(format!(
-                "LUN {} has the key {key}, which is not from this cluster",
+                "LUN {} has the key {key}, which is not from this cluster; if it is a retired \
+                 machine's, remove it with `sg_persist --out --preempt`",
                 self.id
             )),
             None => Ok(()),

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use cmand_view::Instant;
 
 use super::Lun;
-use super::checks::UNKNOWN_KEY_REMEDY;
 use crate::Scheme;
 use crate::context::Context;
 use crate::probe::Probe;
@@ -27,7 +26,6 @@ impl Lun {
     }
 
     pub(crate) fn claim(&self, now: Instant, is_held: bool) -> LunClaim {
-        let disowned = self.access.disowned().clone();
         LunClaim {
             wanted: self.is_wanted(),
             proposed: !self.is_in_set,
@@ -36,7 +34,6 @@ impl Lun {
             registering: self.is_registering(),
             registered: self.access.is_registered(&self.disk) && !self.is_registering(),
             initiators: self.disk.initiators.clone(),
-            disowned: disowned.into_iter().take(LIST_LIMIT).collect(),
         }
     }
 
@@ -127,16 +124,7 @@ impl Lun {
         if let Err(obstacle) = self.check_protected(cx, scheme, state) {
             return Some((Kind::Unprotected, obstacle.text));
         }
-        let state = state?;
-        if let Err(obstacle) = self.check_unknown_keys(cx, scheme, state) {
-            return Some((Kind::Unprotected, obstacle.text));
-        }
-        let key = scheme.foreign_key(state)?;
-        let text = format!(
-            "LUN {} has the key {key}, which is not from this cluster, and can block fencing \
-             after a restart of a node; {UNKNOWN_KEY_REMEDY}",
-            self.id
-        );
-        Some((Kind::Degraded, text))
+        let obstacle = self.check_owners(scheme, state?).err()?;
+        Some((Kind::Unprotected, obstacle.text))
     }
 }

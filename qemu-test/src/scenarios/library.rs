@@ -309,20 +309,18 @@ impl Test {
         self.play("2 wait t -> granted").await
     }
 
-    /// `dlm_tool leave` takes the locks away from programs.
+    /// `dlm_tool leave` tells programs to stop, and leaves them their locks until they have.
     async fn leave(&self) -> Result<()> {
-        self.play("2 lock l EX -> granted\n2 request p EX -> done")
-            .await?;
+        self.play("2 lock l EX -> granted").await?;
         let command = "dlm_tool lock apps l2 -c 'echo ready; sleep 999'";
         let command = self.start(2, command, "ready").await?;
-        let leave = self.spawn(2, "dlm_tool leave apps")?;
-        self.play("1 lock l EX -> granted\n2 check l -> has left")
-            .await?;
-        self.play("2 wait p -> has left\n2 lock new EX -> has left")
-            .await?;
+        let leave = self.spawn(2, "dlm_tool --timeout 300 leave apps")?;
         exits(&command, 75).await?;
-        // The in-tree module waits until the device is closed.
-        self.play("2 close -> closed").await?;
+        self.play("2 check l -> has left\n2 lock new EX -> has left")
+            .await?;
+        exits(&self.spawn(1, "dlm_tool lock -n apps l true")?, 1).await?;
+        self.play("2 close -> closed\n1 lock l EX -> granted")
+            .await?;
         exits(&leave, 0).await
     }
 }

@@ -46,7 +46,7 @@ const TOKEN_VARIABLE: &str = "CONCLAVE_TOKEN";
 const WATCHER: &str = "dlm_tool-watcher";
 const STARTER: &str = "dlm_tool-starter";
 /// Shell scripts redirect, and so close, the descriptors below this one.
-pub(crate) const INHERITED_FD_MIN: i32 = 10;
+const INHERITED_FD_MIN: i32 = 10;
 
 #[derive(Debug, Args)]
 #[command(

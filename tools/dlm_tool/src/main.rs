@@ -208,7 +208,7 @@ enum Command {
     },
     /// Join a lockspace, creating it if necessary
     Join(Join),
-    /// Leave a lockspace: end the commands of `lock`, and drop the locks of other local programs
+    /// Leave a lockspace: end the commands of `lock`, and wait until other programs have closed it
     Leave {
         /// Lockspace name
         name: String,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Ends the commands of `dlm_tool lock` before a leave gives their locks away.
+//! Waits until no program uses a lockspace, before a leave gives its locks away.
 //!
 //! Renaming the device keeps new users out, and tells the watchers and the library that their locks
 //! are lost.
@@ -14,17 +14,13 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 use dlm_client::device;
-use dlm_waits::names::WATCHER;
-use nix::fcntl::OFlag;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::SigmaskHow;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SfdFlags;
 use nix::sys::signalfd::SignalFd;
 
-use crate::lock::INHERITED_FD_MIN;
-
-/// How long the commands may take by default. Their watchers kill them after 5 s.
+/// How long the programs may take by default. A watcher kills its command after 5 s.
 const LIMIT: Duration = Duration::from_secs(30);
 const PERIOD: Duration = Duration::from_millis(50);
 
@@ -37,22 +33,17 @@ pub(crate) struct Withdrawal {
 }
 
 impl Withdrawal {
-    /// Hides the device, and waits until no command has it open.
+    /// Hides the device, and waits until no process has it open.
     pub(crate) fn begin(lockspace: &str, limit: Option<Duration>) -> Result<Self> {
         let name = format!("dlm_{lockspace}");
         device::minor(&name)?;
         let refusal = |pids: &[u32]| {
             format!(
-                "this node stays in {lockspace:?}, because commands of `dlm_tool lock` still run \
-                 there; end the processes {}",
+                "this node stays in {lockspace:?}, because programs still use it; end the \
+                 processes {}",
                 Vec::from_iter(pids.iter().map(u32::to_string)).join(", ")
             )
         };
-        let mut unwatched = commands(&name);
-        unwatched.retain(|pid| !std::iter::successors(Some(*pid), parent).any(is_watcher));
-        // One may have exited since it was found.
-        unwatched.retain(|pid| parent(pid).is_some());
-        ensure!(unwatched.is_empty(), refusal(&unwatched));
         let signals = Signals::catch()?;
         let [public, hidden] = ["", "."].map(|dot| PathBuf::from(format!("/dev/{dot}{name}")));
         let public = match fs::rename(&public, &hidden) {
@@ -70,7 +61,7 @@ impl Withdrawal {
             Instant::now(),
         );
         loop {
-            let pids = commands(&this.name);
+            let pids = users(&this.name);
             ensure!(
                 !signals.have_arrived(),
                 "interrupted; this node stays in {lockspace:?}"
@@ -99,42 +90,19 @@ fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
-/// The watchers that have the device open, and the processes that have inherited a lock on it.
-fn commands(device: &str) -> Vec<u32> {
+/// The processes that have the device open.
+fn users(device: &str) -> Vec<u32> {
     // A container that has mounted the device sees no rename.
     let is_device = |path: PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| name.trim_start_matches('.') == device)
     };
-    let is_command = |pid: &u32| {
-        let fds = entries(format!("/proc/{pid}/fd").as_ref());
-        let mut fds = fds.filter(|fd| fs::read_link(fd.path()).is_ok_and(is_device));
-        fds.any(|fd| is_watcher(*pid) || is_inherited(*pid, &fd.file_name().to_string_lossy()))
+    let is_user = |pid: &u32| {
+        let mut fds = entries(format!("/proc/{pid}/fd").as_ref());
+        fds.any(|fd| fs::read_link(fd.path()).is_ok_and(is_device))
     };
     let pids = entries("/proc".as_ref()).filter_map(|it| it.file_name().to_str()?.parse().ok());
-    pids.filter(is_command).collect()
-}
-
-/// The library and libdlm close their own descriptors on `exec`.
-fn is_inherited(pid: u32, fd: &str) -> bool {
-    let flags = field(&format!("/proc/{pid}/fdinfo/{fd}"), "flags:");
-    let flags = flags.and_then(|flags| i32::from_str_radix(&flags, 8).ok());
-    fd.parse().is_ok_and(|fd: i32| fd >= INHERITED_FD_MIN)
-        && flags.is_some_and(|flags| flags & OFlag::O_CLOEXEC.bits() == 0)
-}
-
-fn is_watcher(pid: u32) -> bool {
-    field(&format!("/proc/{pid}/status"), "Name:").is_some_and(|name| name == WATCHER)
-}
-
-fn parent(pid: &u32) -> Option<u32> {
-    field(&format!("/proc/{pid}/status"), "PPid:")?.parse().ok()
-}
-
-fn field(path: &str, key: &str) -> Option<String> {
-    let text = String::from_utf8_lossy(&fs::read(path).ok()?).into_owned();
-    text.lines()
-        .find_map(|line| Some(line.strip_prefix(key)?.trim().to_owned()))
+    pids.filter(is_user).collect()
 }
 
 /// Postpones the signals that end this process, for as long as it exists.

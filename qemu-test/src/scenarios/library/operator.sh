@@ -35,11 +35,11 @@ for process in background orphan stubborn; do
 done
 test ! -e /dev/.dlm_jobs
 
-# It is refused while a command runs that nothing ends.
+# It is refused while a program runs that nothing ends.
 dlm_tool join jobs
 dlm_tool lock -F jobs a -c 'touch unwatched; exec env -i sleep 999' &
 await test -e unwatched
-dlm_tool leave jobs 2>&1 | grep "end the processes $!"
+dlm_tool --timeout 2 leave jobs 2>&1 | grep "end the processes $!"
 dlm_tool lock -n -E 0 jobs a false
 kill $!
 wait $! || true

@@ -30,7 +30,6 @@ const EXIT_LIMIT: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 pub(super) struct Policy {
     /// How long the command may run without quorum
-    // The survivor of two nodes has no quorum until it has fenced its peer.
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = super::parse_seconds)]
     pub(super) grace: Duration,
     /// The signal that the command and its descendants then get
@@ -228,4 +227,27 @@ fn parent(pid: i32) -> Option<i32> {
     let stat = String::from_utf8_lossy(&stat);
     // The name can contain any character. The state and the parent follow it.
     stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        policy: Policy,
+    }
+
+    #[test]
+    fn the_defaults_are_the_times_for_which_the_survivors_wait() {
+        let policy = Line::parse_from(["lock"]).policy;
+        let waits = [cmand_view::PROGRAM_GRACE_MS, cmand_view::PROGRAM_KILL_MS];
+        assert_eq!(
+            [policy.grace, policy.kill_after],
+            waits.map(Duration::from_millis)
+        );
+    }
 }

@@ -14,6 +14,12 @@ pub struct Storage {
     pub self_reboot: bool,
 }
 
+impl Storage {
+    /// The `timeout_s` of new files. It is longer than the failover of an array's controller, and
+    /// than iSCSI's default timeout of 120 s.
+    pub const USUAL_TIMEOUT_S: u32 = 180;
+}
+
 pub(super) fn read(root: &mut Section<'_, '_>, mistakes: &mut ErrorCollector<'_>) -> Storage {
     let Some(mut section) = root.table("storage", "[storage]", mistakes) else {
         return Storage::default();

@@ -341,7 +341,9 @@ async fn with_disk(ctx: Ctx) -> Result<()> {
         let loop_device = format!("losetup --direct-io=on -o 700M /dev/loop7 {DISK}");
         sh(node, &format!("modprobe softdog; {loop_device}")).await?;
     }
-    let init = "cman_tool init alpha n1 n2 --allow-guest --detection-ms 10000 --disk";
+    let init = "cman_tool init alpha n1 n2 --allow-guest --detection-ms 10000";
+    expect(n1, &format!("{init} --watchdog"), 1, "softdog").await?;
+    let init = format!("{init} --watchdog='Software Watchdog' --disk");
     sh(
         n1,
         &format!("mkfs.gfs2 -O -p lock_dlm -t alpha:shared -j 3 -J 8 {DISK} 128000"),

@@ -39,7 +39,6 @@ pub(super) const DISK: Scenario = Scenario {
 };
 
 const DETECTION_S: u32 = 5;
-const HOLD_S: u32 = 2;
 const WATCHDOG_S: u32 = 10;
 
 /// After a stop that fails, Pacemaker would request the reset before sbd has noticed anything.
@@ -54,7 +53,7 @@ async fn run(ctx: Ctx, has_disk: bool) -> Result<()> {
         step(cluster.node(1), &create).await?;
         (Fencing::Pill, format!("SBD_DEVICE={SHARED}"))
     } else {
-        let timeout_s = 2 * WATCHDOG_S + DETECTION_S + HOLD_S;
+        let timeout_s = 2 * WATCHDOG_S;
         (Fencing::Watchdog { timeout_s }, String::new())
     };
     let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;

@@ -46,8 +46,8 @@ const CLOUD_AGENTS: [&str; 8] = [
     "fence_openstack",
 ];
 
-/// Longer than the failover of an array's controller, and than iSCSI's default timeout of 120 s.
-const STORAGE_TIMEOUT_S: u32 = 180;
+/// chrony slews a clock by up to 8.3 %.
+const DRIFT_PERCENT: u8 = 10;
 
 /// Stands for the UUID of a disk that is not formatted yet.
 pub(crate) fn unknown_uuid(place: usize) -> String {
@@ -265,7 +265,8 @@ impl Settings {
     fn storage(&self, first: &NewNode) -> String {
         let text = format!(
             "\n[storage]\n# Fence a node whose storage stalls for this long while a peer's works.\n\
-             timeout_s = {STORAGE_TIMEOUT_S}\n"
+             timeout_s = {}\n",
+            cmand_config::Storage::USUAL_TIMEOUT_S
         );
         if self.luns.is_empty() {
             return text;
@@ -395,6 +396,7 @@ impl Settings {
         }
         let mut text =
             "\n# A node is reset by its watchdog when its lease ends.\n[watchdog]\n".to_owned();
+        text += &format!("drift_percent = {DRIFT_PERCENT} # covers chrony's fastest slew\n");
         if let Some(Some(identity)) = &self.watchdog {
             text += &format!("identity = {}\n", quoted(identity));
         }

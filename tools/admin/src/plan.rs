@@ -172,7 +172,7 @@ impl<'a> Plan<'a> {
         });
     }
 
-    /// Adds a change that renames the machine's configuration, key and state.
+    /// Adds a change that deletes the machine's secrets, and renames its configuration and state.
     pub(crate) fn forget(&mut self, machine: &Machine) {
         let what = format!("set the configuration of {} aside", machine.name());
         self.send(what, &[machine], Request::Forget);

@@ -40,7 +40,7 @@ pub enum Request {
         #[serde(default)]
         may_replace: bool,
     },
-    /// Renames the node's configuration, key and state.
+    /// Deletes the node's secrets, and renames its configuration and state.
     Forget,
     /// Runs `systemctl VERB UNIT...`.
     Units { verb: String, units: Vec<String> },

@@ -8,6 +8,7 @@ mod fencing;
 pub(crate) mod files;
 mod interfaces;
 mod links;
+mod secrets;
 mod units;
 mod volumes;
 
@@ -94,7 +95,13 @@ fn serve(options: &Options, held: &mut Option<Held>) -> Result<Value> {
             lock.lock().context(FILES_LOCK)?;
             to_value(with_write_back(options, || files::install(&files))?)
         }
-        Request::Forget => to_value(start::forget()?),
+        Request::Forget => {
+            start::forget_state()?;
+            to_value(secrets::delete(
+                cmand_config::PATH.as_ref(),
+                cmand_config::KEY_FILE.as_ref(),
+            )?)
+        }
         Request::Units { verb, units } => to_value(units::control(&verb, &units)?),
         Request::Wait {
             members,

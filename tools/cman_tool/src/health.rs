@@ -63,7 +63,7 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8
     show(options, &report, |out, report| {
         render(out, report)?;
         if snapshot.cmand.is_ok() {
-            notes::print(options, out)?;
+            notes::print(options, &snapshot, out)?;
         }
         Ok(())
     })?;

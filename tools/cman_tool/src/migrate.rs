@@ -67,7 +67,7 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     if !arguments.undo {
         units::unit("groupd.service")?;
         if let Some(config) = check_configuration(stored.as_ref(), arguments.without_fenced)? {
-            differences = check_differences(&config, stored.is_none())?;
+            differences = check_differences(&config)?;
         }
     }
     let is_switching = units::is_switched() == arguments.undo;
@@ -164,9 +164,8 @@ fn start_services(services: &[&str], is_undo: bool) -> Result<()> {
     Ok(())
 }
 
-/// Refuses the differences from corosync that can harm, and returns the others. `is_new` is false
-/// after `cman_tool import`, whose commands adapt the CIB after the migration.
-fn check_differences(config: &Config, is_new: bool) -> Result<Vec<String>> {
+/// Refuses the differences from corosync that can harm, and returns the others.
+fn check_differences(config: &Config) -> Result<Vec<String>> {
     let cib = if is_active("pacemaker") {
         hazards::read_cib(output("cibadmin", &["--query"])?.as_bytes())
     } else {
@@ -176,9 +175,8 @@ fn check_differences(config: &Config, is_new: bool) -> Result<Vec<String>> {
         !hazards::ignores_quorum(&cib, config),
         hazards::IGNORED_QUORUM
     );
-    if is_new
-        && let Some(fault) =
-            hazards::short_watchdog_timeout(&cib, config, config.cluster.detection_ms)
+    if !config.fence.enabled
+        && let Some(fault) = hazards::short_watchdog_timeout(&cib, config)
     {
         bail!("{fault} while the cluster runs on corosync");
     }

@@ -7,7 +7,7 @@
 //!
 //! Other nodes are reached by ssh and not by cmand: a report is wanted when the cluster is broken.
 
-mod redact;
+pub(crate) mod redact;
 
 use std::fs::File;
 use std::fs::OpenOptions;
@@ -33,6 +33,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
+use self::redact::BootSecrets;
 use self::redact::Secrets;
 use crate::ssh::Ssh;
 
@@ -259,9 +260,11 @@ fn fill(
     });
     let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let secrets = Secrets::of(text.as_deref().unwrap_or_default());
+    let command_line = std::fs::read("/proc/cmdline").unwrap_or_default();
     let mut archive = Archive {
         builder: tar::Builder::new(GzEncoder::new(file, Compression::default())),
         secrets,
+        boot_secrets: BootSecrets::of(&String::from_utf8_lossy(&command_line)),
         name,
         now,
     };
@@ -324,13 +327,14 @@ fn fetch(request: &Request<'_>, host: &Host) -> anyhow::Result<Vec<u8>> {
 struct Archive<'a> {
     builder: tar::Builder<GzEncoder<&'a mut dyn Write>>,
     secrets: Secrets,
+    boot_secrets: BootSecrets,
     name: &'a str,
     now: u64,
 }
 
 impl Archive<'_> {
     fn add(&mut self, file: &str, text: &str) -> std::io::Result<()> {
-        let text = self.secrets.scrub(text);
+        let text = self.secrets.scrub(&self.boot_secrets.scrub(text));
         self.append(file, text.as_bytes())
     }
 

@@ -153,6 +153,19 @@ impl Draft {
         }
     }
 
+    /// The section `[storage]`, which only fenced reads.
+    pub(super) fn storage(&self) -> Table {
+        if !self.runs_fenced() {
+            return Table::new();
+        }
+        let mut table = vec![("timeout_s", config::Storage::USUAL_TIMEOUT_S.to_string())];
+        let reserves = |device: &Device| ["fence_scsi", "fence_mpath"].contains(&&*device.agent);
+        if self.devices.iter().any(reserves) {
+            table.push(("self_reboot", "true".to_owned()));
+        }
+        table
+    }
+
     pub(super) fn runs_fenced(&self) -> bool {
         self.fence.iter().all(|(key, _)| *key != "enabled")
     }

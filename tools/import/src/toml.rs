@@ -43,6 +43,7 @@ pub(super) fn body(draft: &Draft) -> String {
         table("quorum", &draft.quorum),
         table("fence", &draft.fence),
         table("watchdog", &draft.watchdog),
+        table("storage", &draft.storage()),
         table("dlm", &draft.dlm),
         table("groupd", &draft.groupd),
     ];

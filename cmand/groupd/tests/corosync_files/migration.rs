@@ -60,36 +60,24 @@ fn a_migration_is_refused_while_pacemaker_waits_too_briefly_for_sbd() {
         return;
     };
     let node = Node::new(1, &network.conf(1, ""));
-    node.home.write(CIB, cib_with_sbd("10s"));
+    node.home.write(CIB, cib_with_sbd("8s"));
     let error = node.migrate("none", " --without-fenced").unwrap_err();
-    assert!(error.contains("--update 15s"), "{error}");
+    assert!(error.contains("--update 10s"), "{error}");
     assert!(!node.home.file("etc/systemd").exists());
 }
 
 #[test]
-fn the_timeout_grows_only_as_far_as_sbd_allows() {
+fn the_usual_timeouts_of_sbd_suffice_for_any_detection_time() {
     let Some(network) = Network::reserve() else {
         return;
     };
-    let conf = network.conf(1, "");
-    let mut node = Node::new(1, &conf);
-    node.home.write(CIB, cib_with_sbd("10s"));
-    let cure = "stonith-watchdog-timeout --update 15s";
+    let mut node = Node::new(1, &network.conf(1, "").replace("2000", "20000"));
+    node.home.write(CIB, cib_with_sbd("8s"));
     node.start();
+    let cure = "stonith-watchdog-timeout --update 10s";
     wait_until("the warning", || node.health().contains(cure));
-    node.home.write(CIB, cib_with_sbd("15s"));
+    node.home.write(CIB, cib_with_sbd("10s"));
     wait_until("the cure", || !node.health().contains("PACEMAKER_FENCING"));
-
-    settle(std::slice::from_ref(&node));
-    node.home.write(CONF, conf.replace("2000", "5000"));
-    node.refuses(&["--update 18s"]);
-    node.stop();
-    node.start();
-    assert!(node.home.read(TOML).contains("detection_ms = 2100"));
-    node.home.write(CIB, cib_with_sbd("18s"));
-    wait_until("the reload", || {
-        node.home.read(TOML).contains("detection_ms = 5100")
-    });
 }
 
 #[test]

@@ -243,9 +243,7 @@ impl Design {
     fn cib(self) -> String {
         let mut properties = "<nvpair id='load' name='load-threshold' value='10000%'/>".to_owned();
         let resources = if self.extra == Some(Extra::Sbd) {
-            let wait_s = if self.stack == Stack::Stock { 10 } else { 21 };
-            properties +=
-                &format!("<nvpair id='sbd' name='stonith-watchdog-timeout' value='{wait_s}'/>");
+            properties += "<nvpair id='sbd' name='stonith-watchdog-timeout' value='10'/>";
             // sbd resets only a node that runs a resource.
             "<clone id='all'>
              <primitive id='service' class='ocf' provider='pacemaker' type='Dummy'/></clone>"

@@ -58,8 +58,8 @@ pub fn run(session: Session<'_>, arguments: &Arguments) -> Result<Progress> {
     check_cannot_form(&cluster, &left_out, &targets)?;
     session.require_consent(
         &format!(
-            "this stops the cluster {name} for good on {}, and renames its configuration, key and \
-             state to *.former",
+            "this stops the cluster {name} for good on {}, deletes its key and fence passwords, \
+             and renames its configuration and state to *.former",
             names(&targets)
         ),
         arguments.yes,

@@ -57,7 +57,7 @@ pub(super) fn check_start(text: &str) -> Result<Vec<NodeProblem>> {
     let own = config.local_node(None)?;
     let mut problems = Problems::new(&own.name);
     check_files(&config, text, own, &mut problems)?;
-    check_watchdog(&config, own, &mut problems);
+    check_watchdog(&config, own, false, &mut problems);
     Ok(problems.into_vec())
 }
 
@@ -72,12 +72,15 @@ pub(super) fn check(
     let mut report = Report::default();
     let mut problems = Problems::new(&own.name);
     let active = crate::expected::present(options).and_then(|text| crate::push::parse(&text));
+    let is_new_watchdog = !active
+        .as_ref()
+        .is_ok_and(|active| active.watchdog.is_some());
     let is_active = active.is_ok_and(|active| config::changes(&active, &config).is_empty());
     check_files(&config, text, own, &mut problems)?;
     if let Some(warning) = crate::check::timing::warning(&config) {
         problems.warning(warning);
     }
-    report.watchdog_wait_ms = check_watchdog(&config, own, &mut problems);
+    report.watchdog_wait_ms = check_watchdog(&config, own, is_new_watchdog, &mut problems);
     let fencing = Fencing::new(options, &config, is_active)?;
     if let Some(scheme) = fencing.plan.scheme(&config.cluster.name, NodeId(own.id)) {
         report.initiators = storage_io::admin::initiators(&scheme);
@@ -174,8 +177,14 @@ fn check_files(config: &Config, text: &str, own: &Node, problems: &mut Problems)
     Ok(())
 }
 
-/// Returns the fencing wait, if the watchdog can fence this node.
-fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> Option<u64> {
+/// Returns the fencing wait, if the watchdog can fence this node. A node that has not used one yet
+/// gets a poor driver only by name.
+fn check_watchdog(
+    config: &Config,
+    own: &Node,
+    is_new: bool,
+    problems: &mut Problems,
+) -> Option<u64> {
     let watchdog = config.watchdog.as_ref()?;
     let errors_before = problems.error_count();
     let mut armed = watchdog.terms;
@@ -183,11 +192,9 @@ fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> Optio
         Ok(found) => {
             armed = armed.with_timeout(found.profile.expiry_ms(armed.timeout_ms));
             if let Some(warning) = found.profile.warning() {
-                problems.warning(
-                    Check::WATCHDOG_DEGRADED
-                        .fails(warning)
-                        .about(Subject::WatchdogDriver),
-                );
+                let finding = Check::WATCHDOG_DEGRADED.fails(warning);
+                let is_refused = is_new && watchdog.identity.is_none();
+                problems.add(is_refused, finding.about(Subject::WatchdogDriver));
             }
         }
         Err(error) => problems.error(Check::WATCHDOG_DEGRADED.fails(error)),

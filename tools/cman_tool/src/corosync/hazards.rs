@@ -12,6 +12,7 @@ use cmand_config::Layout;
 use cmand_config::corosync::CIB;
 use cmand_config::corosync::DLM_CONTROLD_PID;
 use cmand_config::corosync::SBD_FILES;
+use cmand_view::heartbeats::SHORT_INTERVAL_MS_MAX;
 
 use super::dlm_stonith;
 
@@ -30,6 +31,9 @@ pub(crate) const LAST_MAN_STANDING: &str = "last_man_standing lowers no votes wi
 const NO_FAILOVER: &str = "corosync.conf has two_node, but the survivor of a failure would lose \
     quorum; run `cman_tool config edit`, and set tie_is_quorate in [groupd] to true, or to false \
     if that is intended";
+
+/// How often sbd looks at the cluster's state.
+const SBD_LOOP_MS: u64 = 1000;
 
 /// Whether two nodes can reach each other and still lack a majority.
 pub(crate) fn has_large_minority(layout: &Layout) -> bool {
@@ -56,16 +60,12 @@ pub(crate) fn ignores_quorum(cib: &CibFacts, config: &Config) -> bool {
 
 /// Describes the fault, if Pacemaker could take over from a node that sbd has not reset yet.
 ///
-/// A minority can notice a partition one detection time after the majority, and groupd then waits
-/// for `hold_ms` before it reports the loss of quorum. sbd feeds the watchdog for that much longer.
-pub(crate) fn short_watchdog_timeout(
-    cib: &CibFacts,
-    config: &Config,
-    detection_ms: u32,
-) -> Option<String> {
+/// A minority can notice a failure one heartbeat interval after the majority, and groupd then waits
+/// for `hold_ms` before it reports the loss of quorum. sbd feeds the watchdog until then.
+pub(crate) fn short_watchdog_timeout(cib: &CibFacts, config: &Config) -> Option<String> {
     let timeout = cib.watchdog_timeout.as_ref()?;
-    let extra_ms = u64::from(detection_ms + config.groupd.hold_ms);
-    let needed_ms = timeout.stock_wait_ms + extra_ms;
+    let report_ms = SHORT_INTERVAL_MS_MAX + u64::from(config.groupd.hold_ms);
+    let needed_ms = report_ms + SBD_LOOP_MS + timeout.watchdog_ms;
     let property = &timeout.property;
     (timeout.wait_ms < needed_ms).then(|| {
         format!(
@@ -74,14 +74,6 @@ pub(crate) fn short_watchdog_timeout(
             needed_ms.div_ceil(1000)
         )
     })
-}
-
-/// Why the longer timeout of this layout must not take effect yet, if that is so.
-pub(super) fn timeout_obstacle(file: &Layout, active: &Config) -> Option<String> {
-    if active.fence.enabled || file.detection_ms <= active.cluster.detection_ms {
-        return None;
-    }
-    short_watchdog_timeout(&stored_cib(), active, file.detection_ms)
 }
 
 /// The health warnings, which groupd publishes.
@@ -110,8 +102,7 @@ pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<Finding> {
             &format!("in corosync.conf, {message}"),
         );
     }
-    let detection_ms = active.cluster.detection_ms.max(file.layout.detection_ms);
-    if let Some(message) = short_watchdog_timeout(&cib, active, detection_ms) {
+    if let Some(message) = short_watchdog_timeout(&cib, active) {
         warn(Check::PACEMAKER_FENCING, &message);
     }
     let uses_dlm = cib.has_controld || Path::new(DLM_CONTROLD_PID).exists();

@@ -23,7 +23,6 @@ use cmand_config::Node;
 use cmand_config::corosync::is_unconfirmed;
 use cmand_config::corosync::layout_stamp;
 
-use super::hazards;
 use super::local::Local;
 use super::local::Reading;
 use super::record::inherited::NEEDS_VOTE;
@@ -165,15 +164,14 @@ impl<'a> Reload<'a> {
             self.exclude_dropped(&conf.proposal.layout)
                 .with_context(in_file)?;
         }
-        // The timeout goes last, because a watchdog or sbd can hold it up.
+        // The timeout goes last, because a watchdog can hold it up.
         let wanted = Layout {
             detection_ms: layout.detection_ms,
             ..conf.proposal.layout.clone()
         };
         // Another timeout would also end the view, and with it the quorum of a tie.
         let is_in_pair = layout.two_node && wanted.two_node && !self.members.is_empty();
-        let timeout_obstacle = hazards::timeout_obstacle(&conf.proposal.layout, config);
-        let own = if is_in_pair || timeout_obstacle.is_some() {
+        let own = if is_in_pair {
             &wanted
         } else {
             &conf.proposal.layout
@@ -195,8 +193,6 @@ impl<'a> Reload<'a> {
         } else if let Some(key) = reading.key.clone() {
             ask(self.options, &Request::RotateKey { key: NewKey(key) })
                 .context("cannot make corosync's authkey the cluster key")?;
-        } else if let Some(obstacle) = timeout_obstacle {
-            return Err(anyhow!(obstacle).context(in_file()));
         } else if conf.proposal.layout != layout {
             self.push_step(&reading, &conf.proposal.layout)
                 .with_context(in_file)?;

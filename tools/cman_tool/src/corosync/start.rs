@@ -31,7 +31,6 @@ use cmand_config::corosync::local_stamp;
 use witness_core::EnrolmentId;
 use witness_core::escrow;
 
-use super::hazards;
 use super::local::Conf;
 use super::local::Local;
 use super::local::read_authkey;
@@ -46,13 +45,7 @@ const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 
 const VIEW: &str = "/var/lib/cluster/cmand.view";
 
-/// What ties a node to its cluster, beside [`VIEW`]. The configuration goes last, so that an
-/// interrupted attempt is repeated.
-const STATE: [&str; 3] = [
-    "/var/lib/cluster/fenced.state",
-    config::KEY_FILE,
-    config::PATH,
-];
+const FENCE_STATE: &str = "/var/lib/cluster/fenced.state";
 
 /// systemd gives cmand this long to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
@@ -189,10 +182,6 @@ impl Start {
             ));
             wanted.name.clone_from(old_name);
         }
-        if let Some(obstacle) = hazards::timeout_obstacle(&wanted, &self.stored) {
-            tell(&format!("keeping the old timeout: {obstacle}\n"));
-            wanted.detection_ms = self.stored.cluster.detection_ms;
-        }
         let mut edit = with_layout(&self.text, &self.stored, &wanted)?;
         // As in corosync, lowered expected votes do not outlast the cluster.
         for id in self.stored.quorum.absent.keys() {
@@ -288,7 +277,8 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
         // Nothing is set aside for files that cannot replace it.
         draft(true)?;
         tell("corosync's files are those of a new cluster, so this node starts without state\n");
-        forget()?;
+        forget_state()?;
+        retire(&[config::KEY_FILE, config::PATH])?;
         create(true)
     } else if start.stored.is_permissive() {
         start.apply_permissively()
@@ -380,15 +370,15 @@ fn check_fencing(old: &Config, new: &Config) -> Result<()> {
 pub(crate) fn forget_derived() -> Result<()> {
     forget_digest()?;
     if std::fs::read_to_string(config::PATH).is_ok_and(|text| text.starts_with(HEAD)) {
-        retire(&STATE)?;
+        // The configuration goes last, so that an interrupted attempt is repeated.
+        retire(&[FENCE_STATE, config::KEY_FILE, config::PATH])?;
     }
     Ok(())
 }
 
-/// Renames the node's configuration, key and state.
-pub(crate) fn forget() -> Result<()> {
-    retire(&[VIEW])?;
-    retire(&STATE)
+/// Renames what the daemons have stored about the node's cluster.
+pub(crate) fn forget_state() -> Result<()> {
+    retire(&[VIEW, FENCE_STATE])
 }
 
 fn retire(paths: &[&str]) -> Result<()> {

@@ -3,7 +3,7 @@
 //!
 //! There are two measures. The configuration is shown without the values that may be secret, even
 //! if it cannot be parsed, and without comments, which can contain old passwords. In addition, each
-//! secret that the configuration names is removed from all other text.
+//! secret that the configuration or the kernel's command line names is removed from all other text.
 
 use cmand_config as config;
 use cmand_config::Options;
@@ -49,6 +49,48 @@ const KNOWN: [&str; 31] = [
     "absent",
 ];
 
+/// Kernel parameters whose values help a diagnosis, and are never secret.
+const PUBLIC_PARAMETERS: [&str; 6] = [
+    "BOOT_IMAGE",
+    "console",
+    "crashkernel",
+    "isolcpus",
+    "mitigations",
+    "preempt",
+];
+
+/// The parameters of the kernel's command line that may have a secret, such as the CHAP password in
+/// `netroot`. The kernel's log repeats them.
+#[derive(Debug, Default)]
+pub(super) struct BootSecrets(Vec<String>);
+
+impl BootSecrets {
+    pub(super) fn of(command_line: &str) -> Self {
+        let mut is_quoted = false;
+        let parameters = command_line.split(|letter: char| {
+            is_quoted ^= letter == '"';
+            letter.is_whitespace() && !is_quoted
+        });
+        let may_be_secret = |parameter: &&str| {
+            parameter.split_once('=').is_some_and(|(name, value)| {
+                is_secret(name) || value.len() > 4 && !PUBLIC_PARAMETERS.contains(&name)
+            })
+        };
+        let mut all = Vec::from_iter(parameters.filter(may_be_secret).map(str::to_owned));
+        // One may be a part of another.
+        all.sort_by_key(|parameter| std::cmp::Reverse(parameter.len()));
+        Self(all)
+    }
+
+    /// The text without their values.
+    pub(super) fn scrub(&self, text: &str) -> String {
+        self.0.iter().fold(text.to_owned(), |text, parameter| {
+            let name = parameter.split('=').next().unwrap_or_default();
+            text.replace(parameter, &format!("{name}={HIDDEN}"))
+        })
+    }
+}
+
 /// All secrets of a configuration.
 pub(super) struct Secrets(Vec<Options>);
 
@@ -88,7 +130,7 @@ impl Secrets {
 }
 
 /// The text of a configuration, line by line, without comments and secret values.
-pub(super) fn configuration(text: &str) -> String {
+pub(crate) fn configuration(text: &str) -> String {
     let source = Source::new(text);
     let tokens = source.lex().into_vec();
     let part = |at: usize| {
@@ -209,6 +251,17 @@ mod tests {
         ] {
             assert_eq!(configuration(text), expected, "{text:?}");
         }
+    }
+
+    #[test]
+    fn the_kernels_command_line_keeps_its_names_and_harmless_values() {
+        let line =
+            "ro console=ttyS0 panic=10 netroot=iscsi:me:hunter2@san pin=\"a b c\" x.password=a\n";
+        let shown = BootSecrets::of(line).scrub(&format!("Command line: {line}"));
+        assert_eq!(
+            shown.replace(HIDDEN, "*"),
+            "Command line: ro console=ttyS0 panic=10 netroot=* pin=* x.password=*\n"
+        );
     }
 
     #[test]

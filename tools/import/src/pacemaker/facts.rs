@@ -26,8 +26,8 @@ pub struct WatchdogTimeout {
     pub property: String,
     /// Its effective value.
     pub wait_ms: u64,
-    /// The value that is safe with corosync: twice sbd's watchdog timeout.
-    pub stock_wait_ms: u64,
+    /// sbd's watchdog timeout.
+    pub watchdog_ms: u64,
 }
 
 impl CibFacts {
@@ -50,16 +50,16 @@ impl CibFacts {
 
 impl WatchdogTimeout {
     fn read(property: &Item, sbd_settings: &[u8]) -> Option<Self> {
-        let stock_wait_ms = 2 * sbd::watchdog_timeout_ms(sbd_settings);
+        let watchdog_ms = sbd::watchdog_timeout_ms(sbd_settings);
         // A negative value makes Pacemaker derive the wait from sbd's timeout.
         let wait_ms = match property.peek().trim_start().starts_with('-') {
-            true => stock_wait_ms,
+            true => 2 * watchdog_ms,
             false => values::duration_ms(property.peek())?,
         };
         (wait_ms > 0).then(|| Self {
             property: property.name.clone(),
             wait_ms,
-            stock_wait_ms,
+            watchdog_ms,
         })
     }
 }
@@ -76,14 +76,14 @@ mod tests {
         );
         let facts = CibFacts::read(cib.as_bytes(), sbd_settings.as_bytes()).unwrap();
         let timeout = facts.watchdog_timeout?;
-        Some([timeout.wait_ms, timeout.stock_wait_ms])
+        Some([timeout.wait_ms, timeout.watchdog_ms])
     }
 
     #[test]
     fn the_watchdog_timeout_is_read_as_pacemaker_reads_it() {
         assert_eq!(waits("0", ""), None);
-        assert_eq!(waits("12s", ""), Some([12_000, 10_000]));
+        assert_eq!(waits("12s", ""), Some([12_000, 5_000]));
         let settings = "# sbd\nSBD_WATCHDOG_TIMEOUT=\"15\"\n";
-        assert_eq!(waits("-1", settings), Some([30_000, 30_000]));
+        assert_eq!(waits("-1", settings), Some([30_000, 15_000]));
     }
 }

@@ -5,8 +5,6 @@
 //! with fencing switched off and no devices, keeps that arrangement and runs no fenced, unless
 //! sbd is imported too.
 
-use cmand_config as config;
-
 use super::properties::switch;
 use super::sets::Pairs;
 use super::survey;
@@ -59,7 +57,6 @@ impl<'a> Fencer<'a> {
             Some(cause) => self.without_fenced(cause.place, draft, remarks),
             None => self.with_fenced(remarks),
         }
-        self.raise_watchdog_timeout(draft, remarks);
     }
 
     fn with_fenced(&self, remarks: &mut Remarks) {
@@ -102,29 +99,6 @@ impl<'a> Fencer<'a> {
                 "last_man_standing needs fenced; remove it from [quorum]",
             );
         }
-    }
-
-    /// A minority can notice a partition a detection time after the majority, and groupd then holds
-    /// before it reports the loss of quorum. sbd feeds the watchdog for that much longer.
-    fn raise_watchdog_timeout(&self, draft: &mut Draft, remarks: &mut Remarks) {
-        let Some(item) = self.watchdog else {
-            return;
-        };
-        let detection_ms = draft.detection_ms.unwrap_or(config::DETECTION_MS);
-        let extra_s = u64::from(detection_ms + config::Groupd::default().hold_ms).div_ceil(1000);
-        let name = &item.name;
-        // A negative value lets Pacemaker derive the timeout from sbd's environment.
-        let mut value = format!("twice SBD_WATCHDOG_TIMEOUT plus {extra_s} s");
-        if let Some(old_ms) = values::duration_ms(item.peek()) {
-            value = format!("{}s", old_ms.div_ceil(1000) + extra_s);
-            let command = format!("crm_attribute --type crm_config --name {name} --update {value}");
-            draft.cib_commands.push(command);
-        }
-        let message = format!(
-            "raise {name} to {value}, to allow for detection_ms and hold_ms. Otherwise Pacemaker \
-             can take over from a node that its watchdog has not reset yet"
-        );
-        remarks.todo(item.place, message);
     }
 
     /// Sets `tie_is_quorate` if fencing alone keeps every resource from starting on both nodes.

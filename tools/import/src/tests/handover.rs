@@ -152,19 +152,9 @@ fn fenced_is_disabled_only_where_it_has_no_device() {
 }
 
 #[test]
-fn the_watchdog_timeout_grows_by_the_detection_time_and_the_hold() {
-    let conf = corosync_conf(3, "").replace("totem {", "totem {\ntoken: 4500");
-    let imported = import(
-        &conf,
-        Some(&cib("stonith-watchdog-timeout=10s", "", "")),
-        None,
-    );
-    assert!(!imported.assert_todo("to 24s").config().fence.enabled);
-    assert_eq!(
-        imported.cib_commands,
-        ["crm_attribute --type crm_config --name stonith-watchdog-timeout --update 24s"]
-    );
-    cluster(3, "stonith-watchdog-timeout=-1", "", "").assert_todo("SBD_WATCHDOG_TIMEOUT plus 11 s");
+fn the_watchdog_timeout_stays_as_it_is() {
+    let imported = cluster(3, "stonith-watchdog-timeout=10s", "", "");
+    assert!(!imported.config().fence.enabled && imported.cib_commands.is_empty());
 }
 
 #[test]

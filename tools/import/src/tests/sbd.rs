@@ -73,7 +73,8 @@ fn the_lease_keeps_sbds_timeout() {
             corosync_conf(3, "") + "totem {\ntoken: 400\ntoken_coefficient: 0\nconsensus: 600\n}";
         let imported = import_sbd(&conf, sbd, None);
         assert_eq!(imported.assert_complete().terms().lease_ms, lease_ms);
-        assert!(!imported.body().contains("timeout_s"), "{sbd}");
+        let body = imported.body().replace("[storage]\ntimeout_s", "");
+        assert!(!body.contains("timeout_s"), "{sbd}");
     }
 }
 

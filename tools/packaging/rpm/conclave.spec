@@ -174,6 +174,7 @@ fi
 %{_unitdir}/dlm-lockspace@.service
 %{_unitdir}/lvmlocks.service.d
 %{_udevrulesdir}/51-conclave.rules
+%{_udevrulesdir}/90-conclave-volumes.rules
 %{_modulesloaddir}/conclave.conf
 %{_mandir}/man8/dlm_*
 %{_datadir}/*/*/*dlm_tool
@@ -193,7 +194,9 @@ fi
 %{_unitdir}/cman-hooks.service
 %{_unitdir}/cmand.service
 %{_unitdir}/fenced.service
+%{_unitdir}/fenced-no-sleep.service
 %{_unitdir}/fenced-watchdog.service
+%{_unitdir}/sleep.target.d
 %{_unitdir}/groupd.service
 %{_mandir}/man5/*.5*
 %{_mandir}/man7/*.7*
@@ -223,6 +226,7 @@ fi
 %{_datadir}/conclave-exporter
 
 %files dlm-dkms
+%{_udevrulesdir}/90-conclave-dlm.rules
 %license LICENSE
 %{_prefix}/src/conclave-dlm-%{version}
 

@@ -38,7 +38,9 @@ const SHARED: [(&str, &str); 6] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 5] = [
+const SYSTEM: [(&str, &str); 8] = [
+    ("no-sleep.service", "systemd/system/fenced-no-sleep.service"),
+    ("sleep.conf", "systemd/system/sleep.target.d/conclave.conf"),
     ("shared-vg@.service", "systemd/system/shared-vg@.service"),
     (
         "lvmlocks.conf",
@@ -49,6 +51,10 @@ const SYSTEM: [(&str, &str); 5] = [
         "systemd/system/dlm-lockspace@.service",
     ),
     ("conclave.rules", "udev/rules.d/51-conclave.rules"),
+    (
+        "shared-volumes.rules",
+        "udev/rules.d/90-conclave-volumes.rules",
+    ),
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];
 
@@ -139,7 +145,7 @@ fn completions(built: &Path, share: &Path, is_debian: bool) -> Result<()> {
     Ok(())
 }
 
-/// Installs the directory that DKMS builds in.
+/// Installs the directory that DKMS builds in, and the module's udev rule.
 pub(super) fn module_sources(
     layout: &Layout,
     directories: &Directories,
@@ -149,6 +155,11 @@ pub(super) fn module_sources(
     let place = directories.staged(format!("/usr/src/conclave-dlm-{version}"));
     kmod::sync(&from.join("kmod"), &place.join("kmod"))?;
     fs::remove_file(place.join("kmod").join(kmod::MANIFEST)).context("removing the manifest")?;
+    put(
+        &from.join("tools/packaging/etc/withdrawal.rules"),
+        &directories.staged("/usr/lib/udev/rules.d/90-conclave-dlm.rules"),
+        0o644,
+    )?;
     let packaging = from.join("tools/packaging/dkms");
     write(&place.join("Kbuild"), &read(&packaging.join("Kbuild"))?)?;
     let conf = read(&packaging.join("dkms.conf"))?.replace("@VERSION@", version);

@@ -136,7 +136,8 @@ async fn in_tree(ctx: Ctx) -> Result<()> {
 
 async fn other_mount(ctx: Ctx) -> Result<()> {
     let all = start(&ctx, &["6.12"], Daemons::Ours, |_| Module::Ours).await?;
-    let (node, disk) = (all.cluster.node(1), SHARED_DISKS[1]);
+    let node = all.cluster.node(1);
+    let disk = SHARED_DISKS[1];
     let mount = format!(
         "mkfs.gfs2 -O -p lock_dlm -t conclave:other -j 1 -J 8 {disk} &&
          mkdir -p /mnt/other && mount {disk} /mnt/other"

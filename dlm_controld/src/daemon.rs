@@ -51,6 +51,7 @@ use crate::kernel::Kernel;
 use crate::kernel::choice;
 use crate::kernel::event::KernelEvent;
 use crate::kernel::events::KernelEvents;
+use crate::kernel::uevent::Uevents;
 use crate::libdlmcontrol;
 use crate::libdlmcontrol::runs;
 use crate::lvm;
@@ -60,12 +61,13 @@ use crate::plock::Plocks;
 use crate::plock::outgoing::Outgoing;
 use crate::plock::reader;
 use crate::plock::reader::Locks;
+use crate::resizes;
 use crate::settings::DaemonError;
 use crate::settings::Settings;
 use crate::settings::Sockets;
 use crate::waits;
 use crate::waits::Waits;
-use crate::withdrawals::Withdrawals;
+use crate::withdrawals;
 use crate::workers::Done;
 use crate::workers::Job;
 use crate::workers::Workers;
@@ -99,7 +101,8 @@ pub(crate) struct Daemon {
     fenced: Fenced,
     kernel: Arc<dyn Kernel>,
     events: KernelEvents,
-    withdrawals: Withdrawals,
+    withdrawals: Uevents,
+    volume_changes: Uevents,
     join_log: JoinLog,
     workers: Workers,
     done: UnboundedReceiver<Done>,
@@ -125,6 +128,7 @@ enum Next {
     Fenced(News),
     Client(server::Input<Request>),
     Run(runs::Request),
+    VolumeChange(Vec<u8>),
     Ran(lvm::Ended),
     Timer,
     Terminate,
@@ -141,7 +145,8 @@ impl Daemon {
         let chosen = choice::choose(&settings.identity, settings.load)?;
         let mut daemon = Self::with_kernel(settings, sockets, log, server, chosen).await?;
         let is_in_tree = daemon.kernel.name() == "configfs";
-        daemon.withdrawals = Withdrawals::listen()?;
+        daemon.withdrawals = Uevents::listen(withdrawals::UEVENTS)?;
+        daemon.volume_changes = Uevents::listen(resizes::UEVENTS)?;
         daemon.join_log = JoinLog::open(is_in_tree);
         daemon.waits.start(waits::Local {
             node: daemon.settings.node,
@@ -209,7 +214,8 @@ impl Daemon {
             fenced,
             kernel,
             events,
-            withdrawals: Withdrawals::default(),
+            withdrawals: Uevents::default(),
+            volume_changes: Uevents::default(),
             join_log: JoinLog::default(),
             workers,
             done,
@@ -307,8 +313,9 @@ impl Daemon {
             Some(done) = self.done.recv() => Next::Done(done),
             news = self.fenced.next() => Next::Fenced(news?),
             frame = self.cmand.next() => Next::Cmand(frame?),
-            () = self.withdrawals.next() => Next::Withdrawal,
+            _ = self.withdrawals.next() => Next::Withdrawal,
             input = self.server.next() => Next::Client(input),
+            uevent = self.volume_changes.next() => Next::VolumeChange(uevent),
             Some(ended) = self.lvm.next() => Next::Ran(ended),
             Some(request) = self.run_requests.recv() => Next::Run(request),
             () = self.clock.wait(self.node.next_timeout()) => Next::Timer,
@@ -319,6 +326,7 @@ impl Daemon {
         match input {
             Next::Kernel(event) => self.handle_kernel(event).await,
             Next::Withdrawal => self.handle_withdrawals().await,
+            Next::VolumeChange(uevent) => self.handle_volume_change(&uevent).await,
             Next::Done(done) => self.handle_done(done).await,
             Next::Cmand(frame) => self.handle_cmand(frame).await,
             Next::Fenced(News::Frame(frame)) => self.handle_fenced(*frame).await,

@@ -23,6 +23,7 @@ mod libdlmcontrol;
 mod lvm;
 mod plock;
 mod report;
+mod resizes;
 mod settings;
 mod waits;
 mod withdrawals;

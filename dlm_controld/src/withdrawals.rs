@@ -5,43 +5,14 @@
 //! Before Linux 6.19, a withdrawal leaves journal state in memory that can cost a later
 //! mount its data. Conclave's module refuses that mount itself, but the in-tree one does not.
 
-use std::io;
 use std::path::Path;
 use std::path::PathBuf;
-
-use cluster_rt::watch::watch;
-use netlink_sys::Socket;
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
-
-use crate::kernel::uevent;
 
 /// Exists from such a withdrawal until the next reboot.
 const STALE_MARK: &str = "/run/cluster/dlm_controld.withdrawn";
 
-/// GFS2's "offline" uevents. The default value receives none.
-#[derive(Default)]
-pub(crate) struct Withdrawals(Option<AsyncFd<Socket>>);
-
-impl Withdrawals {
-    pub(crate) fn listen() -> io::Result<Self> {
-        let socket = uevent::listen(&[b"offline@/fs/gfs2/"])?;
-        Ok(Self(Some(watch(socket, Interest::READABLE)?)))
-    }
-
-    /// Waits until a file system may have withdrawn. Safe to cancel.
-    pub(crate) async fn next(&self) {
-        match &self.0 {
-            // An error means that uevents were lost.
-            Some(socket) => drop(
-                socket
-                    .async_io(Interest::READABLE, Socket::recv_from_full)
-                    .await,
-            ),
-            None => std::future::pending().await,
-        }
-    }
-}
+/// The first bytes of GFS2's "offline" uevents.
+pub(crate) const UEVENTS: &[u8] = b"offline@/fs/gfs2/";
 
 /// Remembers a withdrawal, if it makes later mounts unsafe.
 pub(crate) fn record(cluster: &str, lockspace: &str) {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use cluster_rt::client::ServerFrame;
 use cmand_client::Event;
 use dlm_controld_core::node::Input;
+use dlm_controld_core::runs::Targets;
 use dlm_uapi::lock::LSFL_FS;
 
 use super::CmandFrame;
@@ -14,6 +15,7 @@ use super::FencedFrame;
 use super::parts::moment;
 use crate::kernel::event::KernelEvent;
 use crate::report;
+use crate::resizes;
 use crate::settings::DaemonError;
 use crate::withdrawals;
 use crate::withdrawals::gfs2_directory;
@@ -83,6 +85,28 @@ impl Daemon {
             }
         }
         Ok(())
+    }
+
+    pub(super) async fn handle_volume_change(&mut self, uevent: &[u8]) -> Result<(), DaemonError> {
+        let Some(command) = resizes::refresh(uevent, self.node.running()) else {
+            return Ok(());
+        };
+        tracing::info!(command, "a shared volume has a new size");
+        let others = Targets {
+            only: None,
+            own: false,
+        };
+        let mut outputs = Vec::new();
+        // Nobody collects the results, so the id need not be unique. Each node logs its own.
+        if let Err(error) = self
+            .node
+            .start_run("resize", &command, others, &mut outputs)
+        {
+            tracing::error!(command, %error, "cannot run the command on the other nodes");
+        }
+        self.node.forget_run("resize");
+        let mut locks = self.locks.clone().lock_owned().await;
+        self.execute(&mut locks, outputs).await
     }
 
     /// Handles the kernel's events that are already queued. Returns whether there were any.

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The in-tree module's notifications: uevents of subsystem `dlm`.
+//! The kernel's uevents. Those of subsystem `dlm` are the in-tree module's notifications.
 //!
 //! A datagram is `ACTION@DEVPATH`, a zero byte, then `KEY=VALUE` entries with a
 //! zero byte each. Only what the kernel itself sent counts.
 
+use cluster_rt::watch::watch;
 use netlink_sys::Socket;
 use netlink_sys::SocketAddr;
 use netlink_sys::protocols::NETLINK_KOBJECT_UEVENT;
@@ -18,6 +19,8 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::RcvBufForce;
 use socket2::SockFilter;
 use socket2::SockRef;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use super::event::KernelEvent;
 
@@ -61,6 +64,25 @@ pub(crate) fn listen(prefixes: &[&[u8]]) -> std::io::Result<Socket> {
     socket.bind(&SocketAddr::new(0, GROUP))?;
     socket.set_non_blocking(true)?;
     Ok(socket)
+}
+
+/// The uevents that begin with a prefix. The default value receives none.
+#[derive(Default)]
+pub(crate) struct Uevents(Option<AsyncFd<Socket>>);
+
+impl Uevents {
+    pub(crate) fn listen(prefix: &[u8]) -> std::io::Result<Self> {
+        Ok(Self(Some(watch(listen(&[prefix])?, Interest::READABLE)?)))
+    }
+
+    /// The next datagram, which is empty if some were lost. Safe to cancel.
+    pub(crate) async fn next(&self) -> Vec<u8> {
+        let Some(socket) = &self.0 else {
+            return std::future::pending().await;
+        };
+        let received = socket.async_io(Interest::READABLE, Socket::recv_from_full);
+        received.await.map(|(bytes, _)| bytes).unwrap_or_default()
+    }
 }
 
 /// The event in a datagram, if it is for us.

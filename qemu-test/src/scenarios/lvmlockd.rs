@@ -65,6 +65,7 @@ async fn run(ctx: Ctx) -> Result<()> {
             .await?;
     }
     ctx.timed("share", share(&cluster)).await?;
+    ctx.timed("extend", extend(&cluster)).await?;
     ctx.timed("death", die_and_return(&cluster, &stack)).await?;
     ctx.timed("adopt", adopt(&cluster)).await?;
     ctx.timed("rename", rename_and_remove(&cluster)).await
@@ -74,7 +75,7 @@ async fn create(node: &Node) -> Result<()> {
     let disk = SHARED_DISKS[0];
     let create = format!(
         "vgcreate --shared --locktype dlm vg {disk} && \
-         lvcreate -an -n one -L 32M vg && lvcreate -an -n both -L 32M vg"
+         lvcreate -an -n one -L 32M vg && lvcreate -an -n both -L 64M vg"
     );
     lvm(node, &create).await
 }
@@ -125,6 +126,19 @@ async fn share(cluster: &Cluster) -> Result<()> {
     );
     one.and(two)?;
     lvm(victim, "lvs vg/new1 vg/new2").await
+}
+
+/// All nodes see the new size of a volume, although this lvmlockd asks for no refresh.
+async fn extend(cluster: &Cluster) -> Result<()> {
+    // LVM extends a volume that is active elsewhere only if it has a cluster file system.
+    let extend = "mkfs.gfs2 -O -p lock_dlm -t conclave:both -j 1 -J 8 /dev/vg/both &&
+        lvextend -L 80M vg/both";
+    lvm(cluster.node(1), extend).await?;
+    let has_grown = "[ $(blockdev --getsize64 /dev/vg/both) = $((80 << 20)) ] && ! pidof lvm";
+    for node in cluster.nodes() {
+        node.wait_for_sh(has_grown, STEP_LIMIT).await?;
+    }
+    Ok(())
 }
 
 /// The node that holds a volume loses its power: others get the volume when it is fenced, with what

@@ -79,7 +79,7 @@ async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
     let booted = async { tokio::try_join!(run.start(1), run.start(2), run.start(3)) };
     ctx.timed("systemd", booted).await?;
     ctx.timed("how-to", run.follow_how_to()).await?;
-    ctx.timed("refresh", run.refresh_on_request()).await?;
+    ctx.timed("refresh", run.run_on_request()).await?;
     ctx.timed("waiter", run.kill_waiter()).await?;
     sh(run.cluster.node(1), DUMP_UNDER_LOCKDOWN).await?;
     let [n2, n3] = [2, 3].map(|id| SystemDisk::save(run.cluster.node(id)));
@@ -140,14 +140,13 @@ impl Run<'_> {
         sh(n3, "rm /srv/web/large").await.map(drop)
     }
 
-    /// Debian's lvmlockd lacks libdlmcontrol, so the stock tool sends its request after `lvextend`.
-    async fn refresh_on_request(&self) -> Result<()> {
-        let extend = "lvextend --size 740M data/web
-            /root/stock_dlm_tool run_start 'lvm lvchange --refresh --nolocking /dev/data/web'";
-        sh(self.cluster.node(1), extend).await?;
-        let has_grown = "[ $(blockdev --getsize64 /dev/data/web) = $((740 << 20)) ]";
-        until(self.cluster.node(2), has_grown).await?;
-        until(self.cluster.node(3), has_grown).await
+    /// Debian's lvmlockd lacks libdlmcontrol, so the stock tool sends a request in its place.
+    async fn run_on_request(&self) -> Result<()> {
+        let request = "/root/stock_dlm_tool run_start 'lvm lvs data/missing'";
+        sh(self.cluster.node(1), request).await?;
+        let has_run = "journalctl -u dlm_controld | grep 'Failed to find .*data/missing'";
+        until(self.cluster.node(2), has_run).await?;
+        until(self.cluster.node(3), has_run).await
     }
 
     /// The request of a process that is killed while it waits must not be granted later.

@@ -127,7 +127,10 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
         && !arguments.undo
         && let Some(fault) = dlm_stonith::fault()
     {
-        writeln!(out, "Warning: {fault}.")?;
+        match fault.repair() {
+            Ok(()) => writeln!(out, "Linked Pacemaker's library for dlm_stonith.")?,
+            Err(_) => writeln!(out, "Warning: {fault}.")?,
+        }
     }
     if running.contains(&"pacemaker") {
         writeln!(

@@ -4,32 +4,58 @@
 //! Its agent `dlm_stonith` loads Pacemaker's library at run time, by a name with a version. In
 //! Debian 13 that is the version of Pacemaker 2, so every fencing request fails.
 
+use std::fmt;
 use std::path::Path;
+use std::path::PathBuf;
 
 use cmand_config::corosync::DLM_STONITH;
 use cmand_config::corosync::LIBRARY_DIRECTORIES;
 
 const LIBRARY: &str = "libstonithd.so.";
 
-/// Describes the fault and its cure, if this node has it.
-pub(crate) fn fault() -> Option<String> {
+/// The name that the agent loads, and the installed library beside it. Its text has the cure.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Fault {
+    wanted: PathBuf,
+    installed: String,
+}
+
+impl Fault {
+    /// Links the one to the other.
+    pub(crate) fn repair(&self) -> std::io::Result<()> {
+        std::os::unix::fs::symlink(&self.installed, &self.wanted)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "dlm_stonith cannot load Pacemaker's library, so GFS2 would stay blocked after a node \
+             fails; run `ln -sf {} {}`",
+            self.installed,
+            self.wanted.display()
+        )
+    }
+}
+
+/// The fault, if this node has it.
+pub(crate) fn fault() -> Option<Fault> {
     let program = std::fs::read(DLM_STONITH).ok()?;
     fault_of(&program, &LIBRARY_DIRECTORIES.map(Path::new))
 }
 
-fn fault_of(program: &[u8], directories: &[&Path]) -> Option<String> {
+fn fault_of(program: &[u8], directories: &[&Path]) -> Option<Fault> {
     let mut strings = program.split(|byte| *byte == 0);
     let wanted = strings.find_map(|bytes| str::from_utf8(bytes).ok().filter(|s| is_library(s)))?;
     if directories.iter().any(|path| path.join(wanted).exists()) {
         return None;
     }
     directories.iter().find_map(|directory| {
-        let installed = installed_library(directory)?;
-        Some(format!(
-            "dlm_stonith cannot load {wanted}, so GFS2 would stay blocked after a node fails; run \
-             `ln -sf {installed} {}`",
-            directory.join(wanted).display()
-        ))
+        Some(Fault {
+            wanted: directory.join(wanted),
+            installed: installed_library(directory)?,
+        })
     })
 }
 
@@ -62,9 +88,9 @@ mod tests {
         }
         let link = directory.path().join("libstonithd.so.26");
         let cure = format!("`ln -sf libstonithd.so.56 {}`", link.display());
-        assert!(fault().unwrap().ends_with(&cure));
+        assert!(fault().unwrap().to_string().ends_with(&cure));
 
-        std::os::unix::fs::symlink("libstonithd.so.56", link).unwrap();
+        fault().unwrap().repair().unwrap();
         assert_eq!(fault(), None);
     }
 }

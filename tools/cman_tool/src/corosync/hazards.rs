@@ -106,8 +106,8 @@ pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<Finding> {
         warn(Check::PACEMAKER_FENCING, &message);
     }
     let uses_dlm = cib.has_controld || Path::new(DLM_CONTROLD_PID).exists();
-    if uses_dlm && let Some(message) = dlm_stonith::fault() {
-        warn(Check::PACEMAKER_FENCING, &message);
+    if uses_dlm && let Some(fault) = dlm_stonith::fault() {
+        warn(Check::PACEMAKER_FENCING, &fault.to_string());
     }
     all
 }

@@ -197,6 +197,7 @@ fi
 %{_unitdir}/fenced-no-sleep.service
 %{_unitdir}/fenced-watchdog.service
 %{_unitdir}/sleep.target.d
+%{_prefix}/lib/modprobe.d/conclave.conf
 %{_unitdir}/groupd.service
 %{_mandir}/man5/*.5*
 %{_mandir}/man7/*.7*

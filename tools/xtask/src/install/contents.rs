@@ -38,7 +38,7 @@ const SHARED: [(&str, &str); 6] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 8] = [
+const SYSTEM: [(&str, &str); 9] = [
     ("no-sleep.service", "systemd/system/fenced-no-sleep.service"),
     ("sleep.conf", "systemd/system/sleep.target.d/conclave.conf"),
     ("shared-vg@.service", "systemd/system/shared-vg@.service"),
@@ -55,6 +55,7 @@ const SYSTEM: [(&str, &str); 8] = [
         "shared-volumes.rules",
         "udev/rules.d/90-conclave-volumes.rules",
     ),
+    ("modprobe.conf", "modprobe.d/conclave.conf"),
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];
 

@@ -24,7 +24,7 @@ pub(super) struct Directories {
     pub sbin: PathBuf,
     /// Manual pages, documents, schemas and completions.
     pub share: PathBuf,
-    /// The parent of `systemd/`, `udev/` and `modules-load.d/`.
+    /// The parent of `systemd/`, `udev/`, `modprobe.d/` and `modules-load.d/`.
     pub lib: PathBuf,
     /// Whether this is the tree that the Debian packages are made of.
     pub is_debian: bool,

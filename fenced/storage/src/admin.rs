@@ -96,7 +96,7 @@ impl Lun {
 pub fn check(scheme: &Scheme) -> Result<(), String> {
     for file in scheme.listed.keys() {
         let lun = Lun::read(file, scheme.is_native)?;
-        if let Some(key) = scheme.foreign_key(&lun.state).filter(|_| scheme.is_native) {
+        if let Some(key) = scheme.foreign_key(&lun.state) {
             return Err(format!(
                 "{file} has the key {key}, which is not from this cluster"
             ));

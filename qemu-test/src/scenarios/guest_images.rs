@@ -324,16 +324,20 @@ impl San<'_> {
         self.take_over(victim, written).await
     }
 
-    /// A group's LUN enters the set with the first active volume.
+    /// A group's LUN enters the set with the first active volume, and LVM waits for that.
     async fn share_volume_group(&self) -> Result<()> {
-        let script = "modprobe dm-mod; mkdir -p /run/lvm
+        let rules = include_bytes!("../../../tools/packaging/etc/shared-volumes.rules");
+        let path = "/usr/lib/udev/rules.d/90-conclave-volumes.rules";
+        self.cluster.node(1).write_file(path, rules, 0o644).await?;
+        let script = "modprobe dm-mod; mkdir -p /run/lvm; ln -s $(command -v fence_tool) /usr/sbin
+            udevadm control --reload || /usr/lib/systemd/systemd-udevd --daemon >/dev/null 2>&1
             echo 'global { use_lvmlockd = 1 }' >/etc/lvm/lvmlocal.conf
             lvmlockd; until lvmlockctl -i; do sleep 0.2; done
             vgcreate -y --shared --locktype dlm guests $(realpath /dev/lun2)
             [ $(fence_tool storage status | grep -c users) = 1 ]
-            lvcreate --noudevsync --zero n --size 8M --name first guests
-            until fence_tool storage status | grep -A1 guests | grep 'key 0x'; do sleep 1; done
-            vgchange --noudevsync --activate n guests; vgchange --lockstop guests";
+            lvcreate --zero n --size 8M --name first guests
+            fence_tool storage status | grep -A1 guests | grep 'key 0x'
+            vgchange --activate n guests; vgchange --lockstop guests";
         self.sh(1, script).await.map(drop)
     }
 

@@ -84,7 +84,34 @@ async fn run(ctx: Ctx) -> Result<()> {
         .await?;
     log.append_everywhere(&cluster).await?;
     sh(n3, HAS_OUR_MODULE).await?;
+    ctx.timed("withdraw", withdraw_without_reset(n1, n2))
+        .await?;
+    log.append_everywhere(&cluster).await?;
     check_resets(&cluster, &["n3"])
+}
+
+/// A second GFS2 withdraws on two nodes. The package's udev rule cancels the reset of one that has
+/// a recent record, and makes a record on the other, whose operator has forbidden the reset.
+async fn withdraw_without_reset(recorded: &Node, forbidden: &Node) -> Result<()> {
+    let withdraw = async |node: &Node, preparation: &str| {
+        let script = format!(
+            "name={}; records=/var/lib/conclave-dlm
+             modprobe loop; truncate -s 40M /run/disk; mkdir /run/other
+             mkfs.gfs2 -O -p lock_dlm -t conclave:$name -j 1 -J 8 /run/disk
+             mount -o loop /run/disk /run/other
+             {preparation}
+             echo 1 >/sys/fs/gfs2/conclave:$name/withdraw
+             dmesg | grep \"$name: the reset was cancelled\"
+             ls $records/*",
+            node.name()
+        );
+        sh(node, &script).await
+    };
+    tokio::try_join!(
+        withdraw(recorded, "mkdir $records; touch $records/earlier-boot"),
+        withdraw(forbidden, "echo 0 >/sys/kernel/dlm/$name/may_reset")
+    )
+    .map(drop)
 }
 
 async fn install(ctx: &Ctx, cluster: &Cluster, node: &Node) -> Result<()> {

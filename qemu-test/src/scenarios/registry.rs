@@ -327,10 +327,10 @@ registry! {
     Long 100 healed::SCENARIO guards WIRE;
     Long 150 file_system::GFS2_OWNED guards &["dlm_controld/core/src/plock"];
     Platforms 150 file_system::GFS2_MIXED_KERNELS guards &["kmod/ffi/probes.sh"];
-    Platforms 400 file_system::WITHDRAWAL guards DEPARTURES;
-    Platforms 400 file_system::WITHDRAWAL_STOCK_CONTROL guards DEPARTURES;
+    Platforms 150 file_system::WITHDRAWAL guards DEPARTURES;
+    Platforms 150 file_system::WITHDRAWAL_STOCK_CONTROL guards DEPARTURES;
     Platforms 100 file_system::WITHDRAWAL_OTHER_MOUNT guards DEPARTURES;
-    Long 120 file_system::WITHDRAWAL_IN_TREE guards DEPARTURES;
+    Long 150 file_system::WITHDRAWAL_IN_TREE guards DEPARTURES;
     Long 150 file_system::GFS2_MIXED guards WIRE;
     Long 150 file_system::GFS2_MIXED_STOCK_CONTROL guards STOCK;
     Long 150 file_system::OCFS2 guards GFS2;

@@ -113,6 +113,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("stop", stop(&cluster, &stack)).await?;
     ctx.timed("singleton", singleton(&cluster)).await?;
     ctx.timed("udev", admit_group(cluster.node(1))).await?;
+    ctx.timed("sleep", refuse_sleep(cluster.node(1))).await?;
     let clients = ctx.timed("join", join_all(&cluster)).await?;
     ctx.timed("refuse", refuse(&cluster, &stack)).await?;
     clients[0].release("web").await?;
@@ -189,6 +190,23 @@ async fn admit_group(node: &Node) -> Result<()> {
          systemctl stop dlm-lockspace@apps"
     );
     sh(node, &script).await.map(drop)
+}
+
+/// Each of systemd's ways to suspend requires `sleep.target`, which fails on an armed node.
+async fn refuse_sleep(node: &Node) -> Result<()> {
+    let unit = include_bytes!("../../../tools/packaging/etc/no-sleep.service");
+    let drop_in = include_bytes!("../../../tools/packaging/etc/sleep.conf");
+    let directory = format!("{UNIT_DIR}/sleep.target.d");
+    sh(node, &format!("mkdir {directory}")).await?;
+    node.write_file(&format!("{directory}/conclave.conf"), drop_in, 0o644)
+        .await?;
+    node.write_file(&format!("{UNIT_DIR}/fenced-no-sleep.service"), unit, 0o644)
+        .await?;
+    let script = "set -ex; systemctl daemon-reload; armed=/run/cluster/fenced-watchdog.armed
+        suspend() { systemd-run --wait -p Requires=sleep.target -p After=sleep.target true; }
+        touch $armed; if suspend; then exit 1; fi
+        rm $armed; suspend";
+    sh(node, script).await.map(drop)
 }
 
 /// The exporter reaches the daemons and the module from within its unit's sandbox.

@@ -75,7 +75,7 @@ async fn create(node: &Node) -> Result<()> {
     let disk = SHARED_DISKS[0];
     let create = format!(
         "vgcreate --shared --locktype dlm vg {disk} && \
-         lvcreate -an -n one -L 32M vg && lvcreate -an -n both -L 64M vg"
+         lvcreate -an -n one -L 32M vg && lvcreate -an -n both -L 32M vg"
     );
     lvm(node, &create).await
 }
@@ -130,10 +130,8 @@ async fn share(cluster: &Cluster) -> Result<()> {
 
 /// All nodes see the new size of a volume, although this lvmlockd asks for no refresh.
 async fn extend(cluster: &Cluster) -> Result<()> {
-    // LVM extends a volume that is active elsewhere only if it has a cluster file system.
-    let extend = "mkfs.gfs2 -O -p lock_dlm -t conclave:both -j 1 -J 8 /dev/vg/both &&
-        lvextend -L 80M vg/both";
-    lvm(cluster.node(1), extend).await?;
+    // Without the option, LVM extends a shared volume only under a mounted cluster file system.
+    lvm(cluster.node(1), "lvextend --lockopt skiplv -L 80M vg/both").await?;
     let has_grown = "[ $(blockdev --getsize64 /dev/vg/both) = $((80 << 20)) ] && ! pidof lvm";
     for node in cluster.nodes() {
         node.wait_for_sh(has_grown, STEP_LIMIT).await?;

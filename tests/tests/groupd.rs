@@ -4,7 +4,9 @@
 #![cfg(test)]
 
 use cmand_core::protocols::{GROUPD, TOO_OLD};
-use cmand_core::{BootId, GroupView, Incarnation, Instant, Member, NodeId, View};
+use cmand_core::{
+    BootId, Departed, Departure, GroupView, Incarnation, Instant, Member, NodeId, View,
+};
 use groupd_core::ipc::Fields;
 use groupd_core::wire::{Hello, Packet};
 use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service, TIE_HOLD_MS};
@@ -46,20 +48,32 @@ impl Rig {
     }
 
     fn view(&mut self, number: u64, nodes: &[u32]) {
+        self.view_without(number, nodes, &[]);
+    }
+
+    fn view_without(&mut self, number: u64, nodes: &[u32], departed: &[(u32, Departure)]) {
         let member = |id: &u32| Member {
             node: NodeId(*id),
             incarnation: Incarnation(1),
             boot: BootId([1; 16]),
         };
         let members = nodes.iter().map(member).collect();
-        self.core.handle_view(View {
-            number,
-            tag: 0,
-            members,
-            joined: vec![],
-            departed: vec![],
-            quorate: true,
+        let departed = departed.iter().map(|(id, why)| Departed {
+            member: member(id),
+            why: *why,
+            fenced: None,
         });
+        self.core.handle_view(
+            self.now,
+            View {
+                number,
+                tag: 0,
+                members,
+                joined: vec![],
+                departed: departed.collect(),
+                quorate: true,
+            },
+        );
     }
 
     /// Forms a ring, in which node 1 has `processes` members in the group "g".
@@ -558,6 +572,31 @@ fn a_forced_quorum_lasts_until_a_merge_and_excludes_dlm_controld() {
     rig.core.handle_quorum(false);
     assert_eq!([rig.after(0), rig.after(HOLD_MS)][1], (1, false));
     assert_eq!(set_expected(&mut rig, 1), Some(10), "dlm_controld runs");
+}
+
+#[test]
+fn beside_sbd_a_failure_is_shown_only_after_the_minoritys_hold() {
+    let wait_ms = DETECTION_MS / 8 + HOLD_MS;
+    for (group, why, waits) in [
+        (&b"sbd:cluster\0"[..], Departure::NodeFailed, true),
+        (b"sbd:cluster\0", Departure::Left, false),
+        (b"crmd\0", Departure::NodeFailed, false),
+    ] {
+        let mut rig = Rig::new(false, false);
+        rig.form(1, &[1, 2], 0);
+        rig.request(1, Service::Cpg, &host::join(group, 1));
+        rig.deliver();
+        rig.view_without(2, &[2], &[(1, why)]);
+        assert_eq!(rig.after(0), (2, true));
+        if waits {
+            assert_eq!(rig.after(wait_ms - 1), (2, true));
+            assert!(rig.host.messages.is_empty());
+            assert_eq!(rig.core.next_timeout(rig.now), Some(rig.now.after(1)));
+            rig.after(1);
+        }
+        let (_, packet) = Packet::decode(&rig.host.messages[0]).unwrap();
+        assert!(matches!(packet, Packet::Hello(_)));
+    }
 }
 
 #[test]

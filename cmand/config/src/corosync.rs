@@ -15,9 +15,6 @@ pub const PATH: &str = "/etc/corosync/corosync.conf";
 /// Where Pacemaker keeps its configuration.
 pub const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 
-/// Where Debian and Red Hat keep sbd's settings.
-pub const SBD_FILES: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
-
 /// The agent through which the distribution's dlm_controld asks Pacemaker to fence.
 pub const DLM_STONITH: &str = "/usr/sbin/dlm_stonith";
 
@@ -34,10 +31,7 @@ pub const LIBRARY_DIRECTORIES: [&str; 3] = [
 /// The files of other software on which the health warnings of `cman_tool corosync sync` depend.
 pub fn foreign_files() -> impl Iterator<Item = &'static str> {
     let single = [CIB, DLM_STONITH, DLM_CONTROLD_PID];
-    single
-        .into_iter()
-        .chain(SBD_FILES)
-        .chain(LIBRARY_DIRECTORIES)
+    single.into_iter().chain(LIBRARY_DIRECTORIES)
 }
 
 /// The SHA-256 digest in hexadecimal.

@@ -100,7 +100,7 @@ impl Cmand {
     fn handle_event(&mut self, now: Instant, event: Event, core: &mut Groupd, host: &mut dyn Host) {
         self.link.handle_event(&event);
         match event {
-            Event::View(view) => core.handle_view(view),
+            Event::View(view) => core.handle_view(now, view),
             Event::Quorum { quorate, .. } => {
                 core.handle_quorum(quorate);
                 // It may lack votes, or be blocked.

@@ -9,11 +9,9 @@ const BEATS: u64 = 8;
 /// one would come when its sender is already late.
 const CALM_BEATS: u64 = 3;
 
-/// The longest interval in a small cluster, whatever the detection time.
-pub const SHORT_INTERVAL_MS_MAX: u64 = 1250;
-
-/// The same in a large one: a probe of a fenced node takes up to three intervals, and fenced waits
-/// ten seconds for it.
+/// The longest intervals, whatever the detection time: a probe of a fenced node takes up to three
+/// long ones, and fenced waits ten seconds for it.
+const SHORT_INTERVAL_MS_MAX: u64 = 1250;
 const LONG_INTERVAL_MS_MAX: u64 = 2500;
 
 /// A cluster with more nodes sends fewer heartbeats while none is lost.

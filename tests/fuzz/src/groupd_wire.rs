@@ -41,14 +41,17 @@ pub fn run(data: &[u8]) {
             boot: BootId([1; 16]),
         })
         .into();
-    core.handle_view(View {
-        number: 1,
-        tag: 0,
-        members,
-        joined: vec![],
-        departed: vec![],
-        quorate: true,
-    });
+    core.handle_view(
+        now,
+        View {
+            number: 1,
+            tag: 0,
+            members,
+            joined: vec![],
+            departed: vec![],
+            quorate: true,
+        },
+    );
     let (group, joined, departed, lost) = Default::default();
     core.handle_group(GroupView {
         group,

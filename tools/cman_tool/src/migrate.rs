@@ -10,7 +10,6 @@ use std::path::Path;
 
 use anyhow::Context;
 use anyhow::Result;
-use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
 use cluster_rt::files;
@@ -178,11 +177,6 @@ fn check_differences(config: &Config) -> Result<Vec<String>> {
         !hazards::ignores_quorum(&cib, config),
         hazards::IGNORED_QUORUM
     );
-    if !config.fence.enabled
-        && let Some(fault) = hazards::short_watchdog_timeout(&cib, config)
-    {
-        bail!("{fault} while the cluster runs on corosync");
-    }
     let conf = Local::standard().load(Some(config));
     Ok(conf
         .map(|conf| differences::list(&conf.proposal, config))

@@ -33,7 +33,6 @@ use self::draft::Draft;
 use self::machine::Machine;
 use self::machine::ThisMachine;
 pub use self::pacemaker::CibFacts;
-pub use self::pacemaker::WatchdogTimeout;
 pub use self::proposal::Proposal;
 use self::remarks::Remark;
 use self::remarks::Remarks;

@@ -27,7 +27,6 @@ mod xml;
 
 use self::device::Devices;
 pub use self::facts::CibFacts;
-pub use self::facts::WatchdogTimeout;
 use self::fencer::Fencer;
 use self::properties::Properties;
 use self::sbd::Sbd;

@@ -10,7 +10,6 @@ mod syntax;
 mod times;
 
 pub(super) use self::syntax::parse;
-pub(super) use self::times::watchdog_timeout_ms;
 use super::document::Item;
 use super::document::Settings;
 use super::draft::Draft;

@@ -50,6 +50,9 @@ const RING_EVENT: u32 = 13;
 /// The prefix of the groups of the stock dlm_controld.
 const DLM_GROUPS: &[u8] = b"dlm:";
 
+/// The group of the sbd process that watches the membership.
+const SBD_GROUP: &[u8] = b"sbd:cluster";
+
 const STOCK_DLM: &str = "refusing the distribution's dlm_controld, because this cluster runs \
     fenced; install the package conclave, which replaces it";
 
@@ -120,6 +123,13 @@ impl Cpg {
 
     pub(crate) fn has_local_members(&self) -> bool {
         !self.memberships.is_empty()
+    }
+
+    /// Whether sbd runs on any node of the ring.
+    pub(crate) fn has_sbd(&self) -> bool {
+        self.groups
+            .iter()
+            .any(|(name, _)| name.starts_with(SBD_GROUP))
     }
 
     pub(crate) fn serves_dlm(&self) -> bool {

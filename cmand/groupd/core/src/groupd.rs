@@ -262,7 +262,10 @@ impl Groupd {
     }
 
     /// cmand has installed a view.
-    pub fn handle_view(&mut self, view: View) {
+    pub fn handle_view(&mut self, now: Instant, view: View) {
+        if self.cpg.has_sbd() {
+            self.rings.wait_for_minority(now, &view, &self.cluster);
+        }
         self.rings.handle_view(view);
     }
 

@@ -20,7 +20,6 @@ use cmand_view::GroupView;
 use cmand_view::Member;
 use cmand_view::View;
 use cmand_view::heartbeats::interval_ms;
-use cmand_view::heartbeats::short_interval_ms;
 use cmand_view::protocols;
 
 use crate::Cluster;
@@ -88,6 +87,8 @@ struct Session {
     peers: Vec<NodeId>,
     epoch: Epoch,
     stage: Stage,
+    /// No hello is sent before this time; see [`Rings::wait_for_minority`].
+    silent_until: Instant,
     hellos: BTreeMap<NodeId, Hello>,
     /// The group members that did not fit those hellos.
     surplus: BTreeMap<NodeId, Vec<(u32, Vec<u8>)>>,
@@ -249,6 +250,20 @@ impl Rings {
         self.formed_in.is_none() && self.cmand.stage != Stage::Greeted
     }
 
+    /// Postpones the next ring until the nodes that this view evicts have shown their loss of quorum,
+    /// as they would have on corosync. Pacemaker's wait for sbd's watchdog begins with that ring,
+    /// and its usual value has only a second to spare.
+    ///
+    /// A minority notices a failure up to one heartbeat interval late, and then holds. If this
+    /// node's own hold has expired, so has theirs, and its own watchdog is running out.
+    pub(crate) fn wait_for_minority(&mut self, now: Instant, view: &View, cluster: &Cluster) {
+        let is_shown = |member: &Member| self.ring.members.contains(&member.node);
+        if view.failed().any(is_shown) {
+            let late_ms = interval_ms(cluster.detection_ms.into(), cluster.nodes.len());
+            self.cmand.silent_until = now.after(late_ms + u64::from(cluster.hold_ms));
+        }
+    }
+
     pub(crate) fn handle_view(&mut self, view: View) {
         self.departed
             .extend(view.departed.iter().map(|gone| gone.member.node));
@@ -399,7 +414,8 @@ impl Rings {
         };
         if health == Health::Usable {
             self.holding_since = None;
-            if self.cmand.stage == Stage::Silent && self.cmand.peers.contains(&self.local) {
+            let is_due = self.cmand.stage == Stage::Silent && now >= self.cmand.silent_until;
+            if is_due && self.cmand.peers.contains(&self.local) {
                 let mut hello = hello();
                 let surplus = hello
                     .processes
@@ -465,6 +481,7 @@ impl Rings {
         let health = self.health(now, cluster);
         let deadlines = [
             self.bridge_until,
+            Some(self.cmand.silent_until),
             self.lease(cluster),
             self.quorum_until(health, cluster),
             self.ring_until(health, cluster),
@@ -524,14 +541,7 @@ impl Rings {
 fn hold_ms(health: Health, cluster: &Cluster) -> u64 {
     match health {
         Health::Tie if cluster.has_fenced && !cluster.tie_is_quorate => TIE_HOLD_MS.into(),
-        Health::Tie | Health::Unresponsive => cluster.hold_ms.into(),
-        // A minority notices a failure up to one heartbeat interval after the others. sbd allows
-        // for the short interval, so the longer one of a large cluster counts as held.
-        Health::Minority => {
-            let detection_ms = cluster.detection_ms.into();
-            let late_ms = interval_ms(detection_ms, cluster.nodes.len());
-            u64::from(cluster.hold_ms).saturating_sub(late_ms - short_interval_ms(detection_ms))
-        }
+        Health::Tie | Health::Minority | Health::Unresponsive => cluster.hold_ms.into(),
         Health::Usable | Health::Absent => 0,
     }
 }

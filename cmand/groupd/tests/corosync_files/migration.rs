@@ -46,40 +46,6 @@ fn an_existing_cluster_keeps_its_timeout_until_it_includes_consensus() {
     assert!(!nodes[1].health().contains("include_consensus"));
 }
 
-fn cib_with_sbd(timeout: &str) -> String {
-    format!(
-        "<cib><configuration><crm_config><cluster_property_set id='a'>
-         <nvpair id='b' name='stonith-watchdog-timeout' value='{timeout}'/>
-         </cluster_property_set></crm_config></configuration></cib>"
-    )
-}
-
-#[test]
-fn a_migration_is_refused_while_pacemaker_waits_too_briefly_for_sbd() {
-    let Some(network) = Network::reserve() else {
-        return;
-    };
-    let node = Node::new(1, &network.conf(1, ""));
-    node.home.write(CIB, cib_with_sbd("8s"));
-    let error = node.migrate("none", " --without-fenced").unwrap_err();
-    assert!(error.contains("--update 10s"), "{error}");
-    assert!(!node.home.file("etc/systemd").exists());
-}
-
-#[test]
-fn the_usual_timeouts_of_sbd_suffice_for_any_detection_time() {
-    let Some(network) = Network::reserve() else {
-        return;
-    };
-    let mut node = Node::new(1, &network.conf(1, "").replace("2000", "20000"));
-    node.home.write(CIB, cib_with_sbd("8s"));
-    node.start();
-    let cure = "stonith-watchdog-timeout --update 10s";
-    wait_until("the warning", || node.health().contains(cure));
-    node.home.write(CIB, cib_with_sbd("10s"));
-    wait_until("the cure", || !node.health().contains("PACEMAKER_FENCING"));
-}
-
 #[test]
 fn a_damaged_configuration_does_not_block_the_way_back() {
     let Some(network) = Network::reserve() else {

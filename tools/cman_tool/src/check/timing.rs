@@ -17,7 +17,7 @@ pub(crate) fn warning(config: &Config) -> Option<Finding> {
          outages, set {}",
         changes.join(", and ")
     );
-    let remedy = "run `cman_tool config edit`; with sbd or a watchdog, first read \"Timeouts\" in \
+    let remedy = "run `cman_tool config edit`; with a watchdog, first read \"Timeouts\" in \
                   /usr/share/doc/conclave/outages.md";
     Some(Check::HEARTBEAT_MARGIN.fails(message).with_remedy(remedy))
 }

@@ -11,8 +11,6 @@ use cmand_config::Config;
 use cmand_config::Layout;
 use cmand_config::corosync::CIB;
 use cmand_config::corosync::DLM_CONTROLD_PID;
-use cmand_config::corosync::SBD_FILES;
-use cmand_view::heartbeats::SHORT_INTERVAL_MS_MAX;
 
 use super::dlm_stonith;
 
@@ -32,9 +30,6 @@ const NO_FAILOVER: &str = "corosync.conf has two_node, but the survivor of a fai
     quorum; run `cman_tool config edit`, and set tie_is_quorate in [groupd] to true, or to false \
     if that is intended";
 
-/// How often sbd looks at the cluster's state.
-const SBD_LOOP_MS: u64 = 1000;
-
 /// Whether two nodes can reach each other and still lack a majority.
 pub(crate) fn has_large_minority(layout: &Layout) -> bool {
     let mut votes = Vec::from_iter(layout.nodes.values().map(|node| node.votes));
@@ -49,31 +44,12 @@ pub(crate) fn stored_cib() -> CibFacts {
 }
 
 pub(crate) fn read_cib(cib: &[u8]) -> CibFacts {
-    let sbd = SBD_FILES.iter().find_map(|path| std::fs::read(path).ok());
-    CibFacts::read(cib, &sbd.unwrap_or_default()).unwrap_or_default()
+    CibFacts::read(cib).unwrap_or_default()
 }
 
 /// Whether the nodes of a minority would each run the resources.
 pub(crate) fn ignores_quorum(cib: &CibFacts, config: &Config) -> bool {
     cib.quorum_policy.as_deref() == Some("ignore") && has_large_minority(&Layout::of(config))
-}
-
-/// Describes the fault, if Pacemaker could take over from a node that sbd has not reset yet.
-///
-/// A minority can notice a failure one heartbeat interval after the majority, and groupd then waits
-/// for `hold_ms` before it reports the loss of quorum. sbd feeds the watchdog until then.
-pub(crate) fn short_watchdog_timeout(cib: &CibFacts, config: &Config) -> Option<String> {
-    let timeout = cib.watchdog_timeout.as_ref()?;
-    let report_ms = SHORT_INTERVAL_MS_MAX + u64::from(config.groupd.hold_ms);
-    let needed_ms = report_ms + SBD_LOOP_MS + timeout.watchdog_ms;
-    let property = &timeout.property;
-    (timeout.wait_ms < needed_ms).then(|| {
-        format!(
-            "{property} is too short, so Pacemaker could take over from a node that sbd has not \
-             reset yet; run `crm_attribute --name {property} --update {}s`",
-            needed_ms.div_ceil(1000)
-        )
-    })
 }
 
 /// The health warnings, which groupd publishes.
@@ -101,9 +77,6 @@ pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<Finding> {
             Check::CONFIG_MISMATCH,
             &format!("in corosync.conf, {message}"),
         );
-    }
-    if let Some(message) = short_watchdog_timeout(&cib, active) {
-        warn(Check::PACEMAKER_FENCING, &message);
     }
     let uses_dlm = cib.has_controld || Path::new(DLM_CONTROLD_PID).exists();
     if uses_dlm && let Some(fault) = dlm_stonith::fault() {

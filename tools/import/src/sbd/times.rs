@@ -25,17 +25,6 @@ const TIMEOUT_MS: u32 = 5000;
 /// The longest time that cluster.toml accepts.
 const TIME_MS_MAX: u32 = 600_000;
 
-/// `SBD_WATCHDOG_TIMEOUT` in sbd's settings, or its default.
-pub(crate) fn watchdog_timeout_ms(file: &[u8]) -> u64 {
-    let configured = super::parse(file).ok().and_then(|root| {
-        let item = root
-            .settings()
-            .rfind(|item| item.name == "SBD_WATCHDOG_TIMEOUT")?;
-        values::duration_ms(item.peek())
-    });
-    configured.unwrap_or(TIMEOUT_MS.into())
-}
-
 pub(super) fn translate(
     all: &Settings<'_>,
     headers: &[Header],

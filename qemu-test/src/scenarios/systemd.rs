@@ -202,10 +202,10 @@ async fn refuse_sleep(node: &Node) -> Result<()> {
         .await?;
     node.write_file(&format!("{UNIT_DIR}/fenced-no-sleep.service"), unit, 0o644)
         .await?;
-    let script = "set -ex; systemctl daemon-reload; armed=/run/cluster/fenced-watchdog.armed
-        suspend() { systemd-run --wait -p Requires=sleep.target -p After=sleep.target true; }
-        touch $armed; if suspend; then exit 1; fi
-        rm $armed; suspend";
+    let script = r"set -ex; armed=/run/cluster/fenced-watchdog.armed
+        printf '[Unit]\nRefuseManualStart=no\n' | systemctl edit --stdin --runtime sleep.target
+        touch $armed; systemctl start sleep.target 2>&1 | grep 'dependency job'
+        rm $armed; systemctl start sleep.target";
     sh(node, script).await.map(drop)
 }
 

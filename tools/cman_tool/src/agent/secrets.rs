@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Deletes the secrets of a machine that has left its cluster for good.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -11,6 +10,14 @@ use cluster_rt::files;
 use cmand_config::Config;
 
 use crate::report::redact;
+
+/// The agents' options that name a file with a secret, or a command that prints one.
+const NAMING_OPTIONS: [&str; 4] = [
+    "identity_file",
+    "passwd_script",
+    "password_script",
+    "snmp_priv_passwd_script",
+];
 
 /// Deletes the key, the secret files beside the configuration, and all their older copies. The
 /// configuration stays as `*.former`, without its secrets.
@@ -41,22 +48,26 @@ pub(super) fn delete(config: &Path, key: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The key, the devices' secrets files, and the files that their options name, such as an ssh key.
+/// The key, the devices' secrets files, and the ssh keys and scripts that their options name.
 fn named_files(config: &Config) -> Vec<PathBuf> {
     let mut files = vec![config.cluster.key_file.clone()];
     for device in &config.fence_devices {
         files.extend(device.options_file.clone());
-        files.extend(device.options.open("identity_file").map(PathBuf::from));
+        let mut options = device.options.clone();
+        for value in NAMING_OPTIONS
+            .iter()
+            .filter_map(|name| options.remove(name))
+        {
+            files.extend(value.split_whitespace().map(PathBuf::from));
+        }
     }
     files
 }
 
-/// Whether this is the file itself, or one with a suffix such as `.old.1`.
+/// Whether this is the file itself, or one with a suffix such as `.old.1` or `~`.
 fn is_copy(path: &Path, original: &Path) -> bool {
-    let mut stem = OsString::from(original);
-    stem.push(".");
-    let bytes = path.as_os_str().as_encoded_bytes();
-    !path.is_dir() && (path == original || bytes.starts_with(stem.as_encoded_bytes()))
+    let [bytes, original] = [path, original].map(|path| path.as_os_str().as_encoded_bytes());
+    !path.is_dir() && matches!(bytes.strip_prefix(original), Some([] | [b'.' | b'~', ..]))
 }
 
 fn remove(path: &Path) -> Result<()> {
@@ -75,7 +86,8 @@ mod tests {
         let device = |name: &str, file: &Path| {
             format!(
                 "[[fence_device]]\nname = '{name}'\nagent = 'fence_x'\noptions_file = {file:?}\n\
-                 options = {{ password = 'hunter2' }}\n"
+                 options = {{ password = 'hunter2', password_script = 'cat {}' }}\n",
+                at("printed").display()
             )
         };
         let text = "[cluster]\nname = 'a'\n[[node]]\nid = 1\nname = 'a'\naddress = '10.0.0.1'\n";
@@ -85,6 +97,8 @@ mod tests {
             "key.former",
             "bmc",
             "bmc.old.1",
+            "bmc~",
+            "printed",
             "toml.old.2",
             "bmc-notes",
         ] {

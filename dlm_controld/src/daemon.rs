@@ -65,6 +65,7 @@ use crate::resizes;
 use crate::settings::DaemonError;
 use crate::settings::Settings;
 use crate::settings::Sockets;
+use crate::unmounts::Unmounts;
 use crate::waits;
 use crate::waits::Waits;
 use crate::withdrawals;
@@ -102,6 +103,7 @@ pub(crate) struct Daemon {
     kernel: Arc<dyn Kernel>,
     events: KernelEvents,
     withdrawals: Uevents,
+    unmounts: Unmounts,
     volume_changes: Uevents,
     join_log: JoinLog,
     workers: Workers,
@@ -123,6 +125,7 @@ pub(crate) struct Daemon {
 enum Next {
     Kernel(KernelEvent),
     Withdrawal,
+    Leak(String),
     Done(Done),
     Cmand(CmandFrame),
     Fenced(News),
@@ -146,6 +149,7 @@ impl Daemon {
         let mut daemon = Self::with_kernel(settings, sockets, log, server, chosen).await?;
         let is_in_tree = daemon.kernel.name() == "configfs";
         daemon.withdrawals = Uevents::listen(withdrawals::UEVENTS)?;
+        daemon.unmounts = Unmounts::listen(&daemon.settings.identity.cluster)?;
         daemon.volume_changes = Uevents::listen(resizes::UEVENTS)?;
         daemon.join_log = JoinLog::open(is_in_tree);
         daemon.waits.start(waits::Local {
@@ -215,6 +219,7 @@ impl Daemon {
             kernel,
             events,
             withdrawals: Uevents::default(),
+            unmounts: Unmounts::default(),
             volume_changes: Uevents::default(),
             join_log: JoinLog::default(),
             workers,
@@ -314,6 +319,7 @@ impl Daemon {
             news = self.fenced.next() => Next::Fenced(news?),
             frame = self.cmand.next() => Next::Cmand(frame?),
             _ = self.withdrawals.next() => Next::Withdrawal,
+            lockspace = self.unmounts.next_leak() => Next::Leak(lockspace),
             input = self.server.next() => Next::Client(input),
             uevent = self.volume_changes.next() => Next::VolumeChange(uevent),
             Some(ended) = self.lvm.next() => Next::Ran(ended),
@@ -326,6 +332,7 @@ impl Daemon {
         match input {
             Next::Kernel(event) => self.handle_kernel(event).await,
             Next::Withdrawal => self.handle_withdrawals().await,
+            Next::Leak(lockspace) => self.handle_leak(lockspace).await,
             Next::VolumeChange(uevent) => self.handle_volume_change(&uevent).await,
             Next::Done(done) => self.handle_done(done).await,
             Next::Cmand(frame) => self.handle_cmand(frame).await,

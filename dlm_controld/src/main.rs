@@ -25,6 +25,7 @@ mod plock;
 mod report;
 mod resizes;
 mod settings;
+mod unmounts;
 mod waits;
 mod withdrawals;
 mod workers;

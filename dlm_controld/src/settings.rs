@@ -218,6 +218,10 @@ pub(crate) enum DaemonError {
     Protocol(String),
     #[error("the kernel failed to restart lockspace {lockspace}: errno {errno}; reset this node")]
     Stuck { lockspace: String, errno: i32 },
+    #[error(
+        "GFS2 has failed during its unmount, and still holds the locks of {0}; reset this node"
+    )]
+    Leaked(String),
     #[error("system error: {0}")]
     System(#[from] std::io::Error),
 }
@@ -233,7 +237,9 @@ impl DaemonError {
             | Self::FencedRefused(_)
             | Self::Kernel(_)
             | Self::System(_) => exit::FAILED,
-            Self::Expelled(_) | Self::Leftovers(_) | Self::Stuck { .. } => exit::RESET,
+            Self::Expelled(_) | Self::Leftovers(_) | Self::Leaked(_) | Self::Stuck { .. } => {
+                exit::RESET
+            }
             Self::Protocol(_) => exit::REFUSED,
         }
     }

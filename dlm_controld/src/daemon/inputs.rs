@@ -87,6 +87,16 @@ impl Daemon {
         Ok(())
     }
 
+    /// Ends the daemon, and so has this node fenced, unless an interrupted mount is still leaving.
+    pub(super) async fn handle_leak(&mut self, lockspace: String) -> Result<(), DaemonError> {
+        self.drain_kernel().await?;
+        let mut all = self.node.lockspaces().report().into_iter();
+        match all.any(|it| it.name == lockspace && !it.joining && !it.leaving) {
+            true => Err(DaemonError::Leaked(lockspace)),
+            false => Ok(()),
+        }
+    }
+
     pub(super) async fn handle_volume_change(&mut self, uevent: &[u8]) -> Result<(), DaemonError> {
         let Some(command) = resizes::refresh(uevent, self.node.running()) else {
             return Ok(());

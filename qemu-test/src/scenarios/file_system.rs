@@ -30,6 +30,7 @@ pub(super) use self::module_switch::MODULE_SWITCH;
 pub(super) use self::posix::GFS2_POSIX;
 pub(super) use self::upgrade::UPGRADE;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
+pub(super) use self::withdrawal::FAILED_UNMOUNT;
 pub(super) use self::withdrawal::WITHDRAWAL;
 pub(super) use self::withdrawal::WITHDRAWAL_IN_TREE;
 pub(super) use self::withdrawal::WITHDRAWAL_OTHER_MOUNT;

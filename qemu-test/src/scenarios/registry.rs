@@ -255,6 +255,7 @@ registry! {
     Full 100 directory::SCENARIO guards &["kmod/lockcore"];
     Default 150 file_system::GFS2 guards CONTROLD, MODULE, GFS2;
     Full 100 file_system::GFS2_FAULTS guards CONTROLD, MODULE;
+    Full 75 file_system::FAILED_UNMOUNT guards &["dlm_controld/src/unmounts"];
     Full 150 file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
     Full 150 module_alone::SCENARIO guards STOCK, GFS2, &[
         "tools/packaging/debian/conclave-dlm-module.postinst",

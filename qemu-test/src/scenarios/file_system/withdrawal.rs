@@ -58,8 +58,22 @@ pub(in crate::scenarios) const WITHDRAWAL_OTHER_MOUNT: Scenario = Scenario {
     ..WITHDRAWAL
 };
 
+pub(in crate::scenarios) const FAILED_UNMOUNT: Scenario = Scenario {
+    name: "gfs2-failed-unmount",
+    about: "a disk fails during an unmount, and the other node gets the synced file",
+    rungs: &[Kind::Uml],
+    run: |ctx| Box::pin(failed_unmount(ctx)),
+    ..WITHDRAWAL
+};
+
 /// The kernels of n1 and n2. n3 has the usual one, whose GFS2 withdraws in the newer way.
 const OLDER_SERIES: [&str; 2] = ["6.1", "6.12"];
+
+/// An older GFS2 is read from as soon as it withdraws. A newer one would crash then; see the
+/// known issues.
+const MAY_READ: &str = "cd /sys/fs/gfs2/conclave:shared && grep -x 1 withdraw &&
+    if test -e tune/withdraw_helper_timeout
+    then dmesg | grep -e 'file system withdrawn' -e 'resetting this node'; fi";
 
 const FILES: u32 = 50;
 
@@ -147,6 +161,28 @@ async fn other_mount(ctx: Ctx) -> Result<()> {
     has_logged(node, "its other GFS2 mounts could lose data")
 }
 
+async fn failed_unmount(ctx: Ctx) -> Result<()> {
+    ctx.watchdog().allow("fs/gfs2/");
+    let all = start(&ctx, &[], Daemons::Ours, |_| Module::Ours).await?;
+    all.mount(1).await?;
+    // The journal is flushed, so the unmount gets its first error from a write in place.
+    let script = format!(
+        "set -e; modprobe -a dm-mod gfs2; mkdir -p {MOUNT}; size=$(blockdev --getsz {DISK})
+         dmsetup --noudevsync create disk --table \"0 $size linear {DISK} 0\"; dmsetup mknodes
+         mount -t gfs2 /dev/mapper/disk {MOUNT}; umount {MOUNT}
+         mount -t gfs2 /dev/mapper/disk {MOUNT}; echo synced >{MOUNT}/file; sync {MOUNT}/file
+         dmsetup load disk --table \"0 $size error\"
+         dmsetup --noudevsync --nolockfs resume disk"
+    );
+    step(all.cluster.node(2), &script).await?;
+    let unmount = ["umount", MOUNT];
+    let _unmount = all.cluster.node(2).spawn_argv("umount", &unmount)?;
+    let survivor = all.cluster.node(1);
+    let is_alone = "dlm_tool ls shared | grep -x 'members *1 *'";
+    survivor.wait_for_sh(is_alone, STEP_LIMIT).await?;
+    step(survivor, &format!("grep synced {MOUNT}/file")).await
+}
+
 fn has_logged(node: &Node, words: &str) -> Result<()> {
     let console = std::fs::read(node.console_log())?;
     let has_logged = String::from_utf8_lossy(&console).contains(words);
@@ -161,6 +197,7 @@ impl Mounted {
         self.mount(id).await?;
         let node = self.cluster.node(id);
         let directory = format!("{MOUNT}/{id}-{survivor}");
+        step(node, "dmesg --clear").await?;
         step(node, IDLE_QUOTAD).await?;
         let write = format!(
             "mkdir {directory} && cd {directory} &&
@@ -168,8 +205,7 @@ impl Mounted {
         );
         step(node, &write).await?;
         let _withdrawal = node.spawn_argv("withdraw", &["sh", "-c", WITHDRAW])?;
-        let has_begun = "grep -x 1 /sys/fs/gfs2/conclave:shared/withdraw";
-        node.wait_for_sh(has_begun, STEP_LIMIT).await?;
+        node.wait_for_sh(MAY_READ, STEP_LIMIT).await?;
         let read = format!("test $(cat {directory}/* | wc -l) = {FILES}");
         let reader = self.cluster.node(survivor);
         step(reader, &read).await.context("synced files are lost")

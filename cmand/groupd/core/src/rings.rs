@@ -250,9 +250,9 @@ impl Rings {
         self.formed_in.is_none() && self.cmand.stage != Stage::Greeted
     }
 
-    /// Postpones the next ring until the nodes that this view evicts have shown their loss of quorum,
-    /// as they would have on corosync. Pacemaker's wait for sbd's watchdog begins with that ring,
-    /// and its usual value has only a second to spare.
+    /// Postpones the next ring until the nodes that this view evicts have shown their loss of
+    /// quorum, as they would have on corosync. Pacemaker's wait for sbd's watchdog begins with that
+    /// ring, and its usual value has only a second to spare.
     ///
     /// A minority notices a failure up to one heartbeat interval late, and then holds. If this
     /// node's own hold has expired, so has theirs, and its own watchdog is running out.

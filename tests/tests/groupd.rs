@@ -9,7 +9,8 @@ use cmand_core::{
 };
 use groupd_core::ipc::Fields;
 use groupd_core::wire::{Hello, Packet};
-use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service, TIE_HOLD_MS};
+use groupd_core::{ABSENCE_MS, TIE_HOLD_MS};
+use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service};
 use sim::groupd::host::{self, DETECTION_MS, HOLD_MS, Recorder};
 
 const LOCAL: NodeId = NodeId(2);
@@ -21,6 +22,8 @@ struct Rig {
     now: Instant,
     /// The protocol of node 1.
     protocol: u8,
+    /// Of all members of the next view.
+    incarnation: Incarnation,
 }
 
 impl Rig {
@@ -36,6 +39,7 @@ impl Rig {
             host,
             now: Instant(0),
             protocol: GROUPD.max as u8,
+            incarnation: Incarnation(1),
         }
     }
 
@@ -54,7 +58,7 @@ impl Rig {
     fn view_without(&mut self, number: u64, nodes: &[u32], departed: &[(u32, Departure)]) {
         let member = |id: &u32| Member {
             node: NodeId(*id),
-            incarnation: Incarnation(1),
+            incarnation: self.incarnation,
             boot: BootId([1; 16]),
         };
         let members = nodes.iter().map(member).collect();
@@ -73,6 +77,7 @@ impl Rig {
                 departed: departed.collect(),
                 quorate: true,
             },
+            &mut self.host,
         );
     }
 
@@ -596,6 +601,28 @@ fn beside_sbd_a_failure_is_shown_only_after_the_minoritys_hold() {
         }
         let (_, packet) = Packet::decode(&rig.host.messages[0]).unwrap();
         assert!(matches!(packet, Packet::Hello(_)));
+    }
+}
+
+#[test]
+fn beside_sbd_a_node_stays_out_if_a_peer_has_continued_without_it() {
+    for (group, incarnation, stays_out) in [
+        (&b"sbd:cluster\0"[..], 1, true),
+        (b"sbd:cluster\0", 2, false),
+        (b"crmd\0", 1, false),
+    ] {
+        let mut rig = Rig::new(false, false);
+        rig.form(1, &[1, 2], 0);
+        rig.request(1, Service::Cpg, &host::join(group, 1));
+        rig.deliver();
+        // A connection can also end before it has brought a view.
+        (0..2).for_each(|_| rig.core.handle_disconnect(rig.now, &mut rig.host));
+        assert_eq!(rig.core.may_join(rig.now), group == b"crmd\0");
+        rig.incarnation = Incarnation(incarnation);
+        rig.view(3, &[1, 2]);
+        assert_eq!(rig.after(ABSENCE_MS - 1), (1, false));
+        assert_eq!(rig.core.may_join(rig.now), !stays_out);
+        assert!(rig.core.may_join(rig.now.after(1)));
     }
 }
 

@@ -51,7 +51,6 @@ impl Cmand {
             self.link.ask(Request::Nodes);
             self.link.ask(Request::Status);
         }
-        self.link.join();
     }
 
     /// Passes cmand's output to the core. Returns whether that included a configuration.
@@ -100,7 +99,7 @@ impl Cmand {
     fn handle_event(&mut self, now: Instant, event: Event, core: &mut Groupd, host: &mut dyn Host) {
         self.link.handle_event(&event);
         match event {
-            Event::View(view) => core.handle_view(now, view),
+            Event::View(view) => core.handle_view(now, view, host),
             Event::Quorum { quorate, .. } => {
                 core.handle_quorum(quorate);
                 // It may lack votes, or be blocked.

@@ -257,6 +257,9 @@ impl Daemon {
         }
         if let Some(cmand) = &mut self.cmand {
             cmand.poll(now);
+            if self.core.may_join(now) {
+                cmand.link.join();
+            }
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use crate::node::Node;
 use crate::pacemaker::Fencing;
 use crate::pacemaker::Pacemaker;
 use crate::pacemaker::spec;
+use crate::pacemaker::wait_for_status;
 use crate::provider::Provider;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
@@ -24,7 +25,7 @@ use crate::stack::STEP_LIMIT;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "sbd",
-    about: "diskless sbd resets a node that is partitioned off, or whose cmand has stalled",
+    about: "diskless sbd resets a node that is partitioned off, returns at once, or has stalled",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(600),
     expect: Expect::Success,
@@ -44,6 +45,14 @@ const WATCHDOG_S: u32 = 10;
 /// After a stop that fails, Pacemaker would request the reset before sbd has noticed anything.
 const HANG_ON_STOP: &str = "sed -i '/^stop)/a sleep infinity' /usr/lib/ocf/resource.d/test/web";
 
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    Partition,
+    /// The partition ends as soon as the others have evicted the node.
+    ShortPartition,
+    Stall,
+}
+
 async fn run(ctx: Ctx, has_disk: bool) -> Result<()> {
     let cluster = ctx.boot(&spec(ctx.kind(), 3).with_shared_disk(8)).await?;
     let provider = Provider::unfenced(&cluster, &format!("detection_ms = {DETECTION_S}000"));
@@ -61,23 +70,28 @@ async fn run(ctx: Ctx, has_disk: bool) -> Result<()> {
     for node in cluster.nodes() {
         start_on(&pacemaker, node, &device).await?;
     }
-    for is_partition in [true, false] {
+    for fault in [Fault::Partition, Fault::ShortPartition, Fault::Stall] {
         let victim = cluster.node(ctx.timed("start", pacemaker.settle()).await?);
         let kernel = victim.spawn_argv("dmesg", &["dmesg", "--follow"])?;
         step(victim, HANG_ON_STOP).await?;
-        match is_partition {
-            true => victim.isolate(),
-            false => step(victim, "kill -STOP $(pidof cmand)").await?,
+        let survivor = cluster.node(victim.id() % 3 + 1);
+        match fault {
+            Fault::Partition | Fault::ShortPartition => victim.isolate(),
+            Fault::Stall => step(victim, "kill -STOP $(pidof cmand)").await?,
+        }
+        if fault == Fault::ShortPartition {
+            wait_for_status(survivor, &format!("{}: UNCLEAN", victim.name())).await?;
+            victim.rejoin();
         }
         let expiry = kernel.wait_for_line(STEP_LIMIT, |line| line.contains("softdog: Triggered"));
         ctx.timed("watchdog", expiry).await?;
         if has_disk {
             let pill = format!("sbd -d {SHARED} list | grep '{}.reset'", victim.name());
-            step(cluster.node(victim.id() % 3 + 1), &pill).await?;
+            step(survivor, &pill).await?;
         }
         victim.reset().await?;
         ctx.timed("takeover", pacemaker.fails_over()).await?;
-        if is_partition {
+        if fault != Fault::Stall {
             victim.wait_until_up().await?;
             victim.rejoin();
             provider.start_on(victim).await?;

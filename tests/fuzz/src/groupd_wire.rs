@@ -51,6 +51,7 @@ pub fn run(data: &[u8]) {
             departed: vec![],
             quorate: true,
         },
+        &mut host,
     );
     let (group, joined, departed, lost) = Default::default();
     core.handle_group(GroupView {

@@ -71,7 +71,7 @@ impl Daemon {
         match event {
             Effect::View(view) => {
                 self.view_tag = view.tag;
-                input!(self.core, handle_view(now, view));
+                input!(self.core, handle_view(now, view, &mut self.host));
             }
             Effect::Quorum { quorate, .. } => self.core.handle_quorum(quorate),
             Effect::Group(group) => self.core.handle_group(group),

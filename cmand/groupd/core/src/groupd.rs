@@ -20,6 +20,8 @@ use crate::Reachability;
 use crate::Rejected;
 use crate::Ring;
 use crate::Service;
+use crate::absence::ABSENCE_MS;
+use crate::absence::Absence;
 use crate::cfg::Cfg;
 use crate::cmap::Cmap;
 use crate::cpg::Cpg;
@@ -48,6 +50,7 @@ pub struct Groupd {
     local: NodeId,
     cluster: Cluster,
     rings: Rings,
+    absence: Absence,
     outbox: Outbox,
     inboxes: BTreeMap<NodeId, Inbox>,
     receipts: Receipts,
@@ -67,6 +70,7 @@ impl Groupd {
             local,
             cluster: Cluster::default(),
             rings: Rings::new(local),
+            absence: Absence::Until(Instant(0)),
             outbox: Outbox::default(),
             inboxes: BTreeMap::new(),
             receipts: Receipts::default(),
@@ -114,6 +118,12 @@ impl Groupd {
     #[must_use]
     pub fn is_cmand_usable(&self) -> bool {
         self.rings.is_cmand_usable()
+    }
+
+    /// Whether groupd may join [`crate::GROUP`].
+    #[must_use]
+    pub fn may_join(&self, now: Instant) -> bool {
+        self.absence.is_over(now)
     }
 
     /// Whether everything that clients have sent is delivered.
@@ -262,7 +272,14 @@ impl Groupd {
     }
 
     /// cmand has installed a view.
-    pub fn handle_view(&mut self, now: Instant, view: View) {
+    pub fn handle_view(&mut self, now: Instant, view: View, host: &mut dyn Host) {
+        if self.absence.handle_view(now, &view) {
+            host.push(Effect::Warn(format!(
+                "the cluster continued without this node, and relies on sbd to reset it; \
+                 corosync's clients stay inquorate for {} s",
+                ABSENCE_MS / 1000
+            )));
+        }
         if self.cpg.has_sbd() {
             self.rings.wait_for_minority(now, &view, &self.cluster);
         }
@@ -307,6 +324,9 @@ impl Groupd {
 
     /// The connection to cmand is lost, or this node is expelled.
     pub fn handle_disconnect(&mut self, now: Instant, host: &mut dyn Host) {
+        if self.cpg.has_sbd() && self.absence.is_over(now) {
+            self.absence = Absence::Undecided(self.rings.other_members());
+        }
         self.handle_poll(now, Reachability::new(), host);
         self.rings.handle_disconnect(now, &self.cluster);
         self.publish_waiting(host);

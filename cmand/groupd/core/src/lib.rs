@@ -21,6 +21,7 @@
 //!
 //! `docs/internals/groupd.md` describes the design.
 
+mod absence;
 mod access;
 mod cfg;
 mod cluster;
@@ -42,6 +43,7 @@ mod stream;
 mod turnout;
 pub mod wire;
 
+pub use absence::ABSENCE_MS;
 pub use access::Access;
 pub use cluster::Cluster;
 pub use cluster::LocalFiles;

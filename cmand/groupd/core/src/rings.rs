@@ -177,6 +177,12 @@ impl Rings {
             .filter(|_| is_shown)
     }
 
+    /// The other members of cmand's view.
+    pub(crate) fn other_members(&self) -> Vec<Member> {
+        let all = self.cmand.view.iter().flat_map(|view| &view.members);
+        all.filter(|it| it.node != self.local).copied().collect()
+    }
+
     pub(crate) fn has_quorum(&self) -> bool {
         self.has_quorum
     }

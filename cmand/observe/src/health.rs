@@ -27,6 +27,7 @@ use crate::snapshot::Snapshot;
 
 pub use checks::Check;
 pub use checks::Severity;
+pub use checks::Weight;
 pub use finding::Finding;
 pub use finding::Subject;
 pub use remedies::restore_secrets;
@@ -63,7 +64,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
             if is_quorate && fenced.status.wait == fenced_client::Wait::Messages {
                 let text = "fenced waits for the state of the fence domain; check that fenced \
                             runs on every member";
-                found.add(Check::DAEMON_UNRESPONSIVE, text);
+                found.add_common(Check::DAEMON_UNRESPONSIVE.fails(text));
             }
         }
         Err(_) if health.is_some_and(|it| !it.fencing_enabled) => {}
@@ -82,15 +83,14 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         Err(error) => {
             found.unavailable(Daemon::DlmControld, error);
             if !snapshot.has_module {
-                let finding = Check::MODULE_MISSING.fails("dlm.ko is not loaded");
-                found.all.push(finding.shared_as(Topic::Module));
+                found.add(Check::MODULE_MISSING, "dlm.ko is not loaded");
             }
         }
     }
     // A groupd that has crashed leaves its last warnings behind.
     if !health.is_some_and(|health| has_failed(health, Daemon::Groupd)) {
         for (name, message) in &snapshot.groupd {
-            found.groupd(Check::named(name), message);
+            found.add(Check::named(name), message);
         }
     }
     found.unfenceable(snapshot, health);
@@ -152,6 +152,11 @@ impl Findings<'_> {
         self.all.push(check.fails(message.into()));
     }
 
+    /// For a finding that every member makes itself, although its check is a shared one.
+    fn add_common(&mut self, finding: Finding) {
+        self.all.push(finding.found_by_all());
+    }
+
     fn add_about(
         &mut self,
         check: Check,
@@ -170,7 +175,7 @@ impl Findings<'_> {
                 let finding = Check::DAEMON_UNRESPONSIVE
                     .fails(&error.message)
                     .with_remedy(format!("run `systemctl status {}`", daemon.name()));
-                self.all.push(finding.shared_as(Topic::Unresponsive));
+                self.all.push(finding);
             }
         }
     }
@@ -179,16 +184,7 @@ impl Findings<'_> {
         let finding = Check::DAEMON_DOWN
             .fails(format!("{} is not running", daemon.name()))
             .with_remedy(self.remedies.daemon_down(daemon));
-        self.all.push(finding.shared_as(Topic::Daemon));
-    }
-
-    fn groupd(&mut self, check: Check, message: &str) {
-        let finding = check.fails(message);
-        self.all.push(match check {
-            Check::CONFIG_MISMATCH => finding.shared_as(Topic::Config),
-            Check::INQUORATE => finding.shared_as(Topic::Quorum),
-            _ => finding,
-        });
+        self.all.push(finding);
     }
 
     fn outdated_settings(&mut self, keys: &[String]) {
@@ -215,8 +211,7 @@ impl Findings<'_> {
             self.add(Check::EXPELLED, &status.reason);
         } else if !status.quorate {
             let finding = Check::INQUORATE.fails(&status.reason);
-            self.all
-                .push(finding.with_remedy(self.remedies.inquorate()));
+            self.add_common(finding.with_remedy(self.remedies.inquorate()));
         }
         for node in &cmand.nodes {
             let name = &node.name;
@@ -240,7 +235,7 @@ impl Findings<'_> {
         }
         for mismatch in &status.foreign {
             let finding = Check::CONFIG_MISMATCH.fails(mismatch);
-            self.all.push(finding.with_remedy(self.remedies.mismatch()));
+            self.add_common(finding.with_remedy(self.remedies.mismatch()));
         }
         self.release("cmand", &status.version);
         // cmand assumes the oldest protocol for a member that it knows nothing about, such as one
@@ -256,10 +251,11 @@ impl Findings<'_> {
             if let Some(remedy) = self.remedies.of_topic(*topic, &status.name) {
                 finding = finding.with_remedy(remedy);
             }
-            if !sharing::FOUND_BY_ALL.contains(topic) {
-                finding = finding.shared_as(*topic);
+            if finding.check.found_by_all.contains(topic) {
+                self.add_common(finding);
+            } else {
+                self.all.push(finding.shared_as(*topic));
             }
-            self.all.push(finding);
         }
         for daemon in Daemon::ALL {
             if has_failed(health, daemon) && !Daemon::PUBLIC.contains(&daemon) {
@@ -330,7 +326,7 @@ impl Findings<'_> {
         let uncovered = snapshot.fenced.iter().flat_map(|it| &it.status.unfenceable);
         for name in BTreeSet::from_iter(bare.chain(uncovered)) {
             let text = format!("no fence method for {name} works after every kind of failure");
-            self.add_about(Check::FENCE_CONFIG, Subject::Node, name, text);
+            self.add_common(Check::FENCE_CONFIG.fails(text).about_node(name));
         }
     }
 
@@ -391,8 +387,7 @@ impl Findings<'_> {
 
     fn devices(&mut self, status: &fenced_client::Status) {
         for complaint in &status.complaints {
-            let finding = Check::FENCE_CONFIG.fails(complaint);
-            self.all.push(finding.shared_as(Topic::FenceConfig));
+            self.add(Check::FENCE_CONFIG, complaint);
         }
         for plug in &status.wrong_plugs {
             let text = format!(
@@ -419,17 +414,14 @@ impl Findings<'_> {
                 self.add_about(Check::FENCE_DEVICE_UNTESTED, Subject::Device, name, text);
             } else if !device.answers && self.all.iter().all(|it| it.message != device.failure) {
                 let text = format!("device {name}: {}", device.failure);
-                let finding = Check::FENCE_DEVICE_FAILING.fails(text);
-                let finding = finding.about(Subject::Device(name.clone()));
-                self.all.push(finding.shared_as(Topic::FenceDevice));
+                self.add_about(Check::FENCE_DEVICE_FAILING, Subject::Device, name, text);
             }
         }
     }
 
     fn file_systems(&mut self, all: &FileSystems) {
         for table in &all.withdrawn {
-            let finding = Check::FS_WITHDRAWN.fails(format!("GFS2 {table} has withdrawn"));
-            self.all.push(finding.shared_as(Topic::Withdrawal));
+            self.add(Check::FS_WITHDRAWN, format!("GFS2 {table} has withdrawn"));
         }
         // GFS2 also waits while its lockspace does, and then that is the cause to report.
         if self
@@ -459,8 +451,8 @@ impl Findings<'_> {
                 .fails(format!("lockspace {} {state}", lockspace.name))
                 .about(Subject::Lockspace(lockspace.name.clone()));
             // Every member finds a lack of quorum or fencing itself.
-            if lockspace.wait == Wait::Halted {
-                finding = finding.shared_as(Topic::Lockspace);
+            if lockspace.wait != Wait::Halted {
+                finding = finding.found_by_all();
             }
             self.all.push(finding);
         }

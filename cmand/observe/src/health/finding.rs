@@ -60,7 +60,7 @@ impl Check {
             message: message.to_string(),
             peer: None,
             subject: None,
-            topic: None,
+            topic: self.shared_as.first().copied(),
         }
     }
 }
@@ -75,7 +75,15 @@ impl Finding {
         }
     }
 
-    /// Has the other members show this finding too.
+    /// Keeps it from the other members, who find it themselves.
+    pub(super) fn found_by_all(self) -> Self {
+        Self {
+            topic: None,
+            ..self
+        }
+    }
+
+    /// Shares it under another of its check's topics, which has its own remedy.
     pub(super) fn shared_as(self, topic: Topic) -> Self {
         Self {
             topic: Some(topic),

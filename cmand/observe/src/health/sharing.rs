@@ -8,14 +8,6 @@ use super::Finding;
 use super::Subject;
 use crate::snapshot::Snapshot;
 
-/// cmand's warnings that every member has, so that none shares them.
-pub(super) const FOUND_BY_ALL: [Topic; 4] = [
-    Topic::Eviction,
-    Topic::Admission,
-    Topic::Module,
-    Topic::Votes,
-];
-
 /// The findings that the other members cannot make themselves, the critical ones first.
 #[must_use]
 pub fn shared(snapshot: &Snapshot) -> Vec<(Topic, String)> {
@@ -64,40 +56,12 @@ pub(super) fn of_topic(topic: Topic, message: &str) -> Finding {
         Topic::Heuristics,
         Topic::Drill,
     ];
-    let finding = check_of(topic).fails(message);
+    let finding = Check::of_topic(topic).fails(message);
     if topic == Topic::WatchdogDriver {
         finding.about(Subject::WatchdogDriver)
     } else if files.contains(&topic) {
         finding.about(Subject::Files)
     } else {
         finding
-    }
-}
-
-fn check_of(topic: Topic) -> Check {
-    match topic {
-        Topic::SecondCluster => Check::SECOND_CLUSTER,
-        Topic::Eviction => Check::EVICTION_RISK,
-        Topic::Storage => Check::STATE_FILE,
-        Topic::Admission => Check::NODE_DOWN,
-        Topic::Module => Check::MODULE_MISSING,
-        Topic::Link => Check::LINK_DOWN,
-        Topic::Mtu => Check::LINK_MTU,
-        Topic::Key | Topic::KeyFile => Check::KEY_MISMATCH,
-        Topic::Votes => Check::QUORUM_MARGIN,
-        Topic::Config | Topic::ConfigFile | Topic::Restart => Check::CONFIG_MISMATCH,
-        Topic::Witness | Topic::Heuristics => Check::WITNESS_UNAVAILABLE,
-        Topic::Watchdog | Topic::WatchdogDriver => Check::WATCHDOG_DEGRADED,
-        Topic::Lease => Check::WATCHDOG_LEASE,
-        Topic::Daemon => Check::DAEMON_DOWN,
-        Topic::Unresponsive => Check::DAEMON_UNRESPONSIVE,
-        Topic::Lockspace => Check::LOCKSPACE_BLOCKED,
-        Topic::Withdrawal => Check::FS_WITHDRAWN,
-        Topic::Quorum => Check::INQUORATE,
-        Topic::FenceDevice => Check::FENCE_DEVICE_FAILING,
-        Topic::FenceConfig | Topic::SecretsFile => Check::FENCE_CONFIG,
-        Topic::Drill => Check::FENCE_UNPROVED,
-        Topic::Scheduling => Check::REALTIME_REFUSED,
-        Topic::Other => Check::OTHER_WARNING,
     }
 }

@@ -39,18 +39,6 @@ use crate::options::Options;
 use crate::system::systemctl;
 use crate::witness;
 
-/// The checks of `health` that do not keep a failure from being survived.
-const MINOR: [Check; 8] = [
-    Check::FENCE_DEVICE_UNTESTED,
-    Check::FENCE_POWER_OFF,
-    Check::FS_RECOVERING,
-    Check::HEARTBEAT_MARGIN,
-    Check::LINK_MTU,
-    Check::MAINTENANCE,
-    Check::MIXED_RELEASES,
-    Check::REALTIME_REFUSED,
-];
-
 /// Whether this node's daemons could start with a configuration.
 pub(super) fn check_start(text: &str) -> Result<Vec<NodeProblem>> {
     let config = Step::new(text.to_owned()).context(config::PATH)?.config;
@@ -290,8 +278,8 @@ fn check_health(snapshot: &Snapshot, problems: &mut Problems) -> Vec<u8> {
         finding.peer.is_none() && finding.subject != Some(Subject::Files)
     };
     for finding in health::check(snapshot).into_iter().filter(is_own) {
-        let is_minor =
-            MINOR.contains(&finding.check) || finding.subject == Some(Subject::WatchdogDriver);
+        let is_minor = finding.check.weight == health::Weight::Minor
+            || finding.subject == Some(Subject::WatchdogDriver);
         problems.add(!is_minor, finding);
     }
     let nodes = snapshot.cmand.iter().flat_map(|cmand| &cmand.nodes);

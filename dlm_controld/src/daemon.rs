@@ -154,11 +154,13 @@ impl Daemon {
         daemon.join_log = JoinLog::open(is_in_tree);
         daemon.waits.start(waits::Local {
             node: daemon.settings.node,
+            cluster: daemon.settings.identity.cluster.clone(),
             is_in_tree,
             sockets: sockets.clone(),
             locks: Arc::downgrade(&daemon.locks),
             begun: daemon.clock.zero,
             watched: daemon.waits.watched(),
+            observed: daemon.waits.observed(),
         });
         Ok(daemon)
     }

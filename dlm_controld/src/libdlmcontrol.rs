@@ -281,25 +281,19 @@ impl Daemon {
     }
 
     fn lockspaces(&self) -> Result<Vec<Lockspace>, CallError> {
-        match self.ask(&Request::Lockspaces)? {
-            Reply::Lockspaces(all) => Ok(all),
-            Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
-                Ok(Vec::new())
-            }
-        }
+        let Reply::Lockspaces(all) = self.ask(&Request::Lockspaces)? else {
+            return Ok(Vec::new());
+        };
+        Ok(all)
     }
 
     fn text(&self, request: &Request) -> Result<String, CallError> {
-        match self.ask(request)? {
-            // The end is the newest.
-            Reply::Dump(text) => Ok(match text.len().checked_sub(TEXT_MAX) {
-                None => text,
-                Some(surplus) => text[text.ceil_char_boundary(surplus)..].to_owned(),
-            }),
-            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
-                Ok(String::new())
-            }
-        }
+        let Reply::Dump(text) = self.ask(request)? else {
+            return Ok(String::new());
+        };
+        // The end is the newest.
+        let surplus = text.len().saturating_sub(TEXT_MAX);
+        Ok(text[text.ceil_char_boundary(surplus)..].to_owned())
     }
 
     /// `None`: there is no such lockspace.
@@ -354,17 +348,15 @@ impl Daemon {
                     None => nothing(question, Errno::ENOENT),
                 }
             }
-            DUMP_STATUS => match self.ask(&Request::Status)? {
-                Reply::Status(status) => {
-                    let is_told = |node: &&Node| node.seen || node.must_be_fenced.is_some();
-                    let nodes = status.nodes.iter().filter(is_told);
-                    let nodes: Vec<Vec<u8>> = nodes.map(node_state).collect();
-                    [daemon_state(&status), nodes.concat()].concat()
-                }
-                Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
-                    Vec::new()
-                }
-            },
+            DUMP_STATUS => {
+                let Reply::Status(status) = self.ask(&Request::Status)? else {
+                    return Ok(Vec::new());
+                };
+                let is_told = |node: &&Node| node.seen || node.must_be_fenced.is_some();
+                let nodes = status.nodes.iter().filter(is_told);
+                let nodes: Vec<Vec<u8>> = nodes.map(node_state).collect();
+                [daemon_state(&status), nodes.concat()].concat()
+            }
             _ => Vec::new(),
         })
     }

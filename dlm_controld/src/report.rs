@@ -87,6 +87,7 @@ pub(crate) fn lockspace(report: &report::LockspaceReport, history: &History) -> 
     Lockspace {
         delegated_files: 0,
         plocks_full: false,
+        hang: None,
         name: report.name.clone(),
         id: report.id,
         flags: report.flags,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dlm_controld_core::deadlock::{Answer, Detector, Epoch, Question};
-use dlm_controld_core::waits::exchange::{Effect, Exchange, GROUP, Round};
+use dlm_controld_core::waits::exchange::{Effect, Exchange, GROUP, ROUND_MS, Round};
 use dlm_controld_core::{Instant, NodeId, deadlock};
 use dlm_core::lockcore::flags::{CANCEL, NODLCKBLK, NODLCKWT, NOORDER};
 use dlm_core::lockcore::lkb::LockId;
@@ -209,7 +209,7 @@ impl Searchers {
         let Some(question) = question else { return };
         let bytes = serde_json::to_vec(&question).expect("a question is plain data");
         self.exchange(env, kernels, clients, controlds, node, |it, now, fx| {
-            it.ask(now, question.members(), bytes, fx);
+            it.ask(now, question.members(), bytes, ROUND_MS, fx);
         });
     }
 

@@ -9,6 +9,7 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use cmand_client::NodeId;
@@ -18,8 +19,8 @@ use serde::Serialize;
 pub use tree::Line;
 pub use tree::LineKind;
 
-/// A timeout for the request that allows for nodes that do not answer.
-pub const TIMEOUT: Duration = Duration::from_secs(12);
+/// A timeout for the request that allows for millions of glocks, and for another report before it.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The waiting lock requests of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +106,7 @@ pub struct Resource {
     pub description: Option<String>,
     /// Inode number of the file that the lock protects.
     pub inode: Option<u64>,
-    /// Path of that file on a node where a waiter or holder has it open.
+    /// Path of that file on a node that uses it.
     pub path: Option<String>,
     /// The node that decides on the request; null if unknown or not a single node.
     pub master: Option<NodeId>,
@@ -137,6 +138,69 @@ pub struct Blocker {
     pub waits: Vec<usize>,
 }
 
+/// The numbers that stand for withheld lock names, by lockspace and name.
+pub(crate) type Numbers = BTreeMap<(String, String, Option<String>), usize>;
+
+impl Resource {
+    pub(crate) fn redact(
+        &mut self,
+        lockspace: &str,
+        readable: &BTreeSet<String>,
+        numbers: &mut Numbers,
+    ) {
+        if self.description.is_none() && !readable.contains(lockspace) {
+            let key = (
+                lockspace.to_owned(),
+                self.name.clone(),
+                self.name_hex.take(),
+            );
+            let next = numbers.len() + 1;
+            self.name = format!("#{}", numbers.entry(key).or_insert(next));
+        }
+        self.path = None;
+    }
+}
+
+/// As in `GFS2 inode 4711 (/srv/db)`, without escaping.
+impl fmt::Display for Resource {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.description, &self.name_hex) {
+            (Some(description), _) => write!(out, "{description}")?,
+            (None, Some(hex)) => write!(out, "0x{hex}")?,
+            (None, None) => write!(out, "\"{}\"", self.name)?,
+        }
+        self.path.iter().try_for_each(|it| write!(out, " ({it})"))
+    }
+}
+
+impl Process {
+    /// As in `n1 pid 812 (backup)`, without escaping.
+    #[must_use]
+    pub fn describe(&self, nodes: &[Source]) -> String {
+        let node = node_name(nodes, self.node);
+        match (self.pid, &self.name) {
+            (Some(pid), Some(name)) => format!("{node} pid {pid} ({name})"),
+            (Some(pid), None) => format!("{node} pid {pid}"),
+            (None, _) => node,
+        }
+    }
+}
+
+/// The name of a node of a report.
+#[must_use]
+pub fn node_name(nodes: &[Source], node: NodeId) -> String {
+    let found = nodes.iter().find(|one| one.node == node);
+    found.map_or_else(|| format!("node {node}"), |one| one.name.clone())
+}
+
+/// What is missing from a report, with the names of the nodes.
+pub fn warnings(nodes: &[Source]) -> impl Iterator<Item = String> {
+    nodes.iter().flat_map(|node| {
+        let problems = node.problems.iter();
+        problems.map(|problem| format!("{}: {problem}", node.name))
+    })
+}
+
 impl Waiter {
     /// Ids of the waits that this one directly depends on.
     pub fn depends_on(&self) -> impl Iterator<Item = usize> {
@@ -149,18 +213,10 @@ impl Blockers {
     /// lockspaces that the reader can open.
     pub fn redact(&mut self, readable: &BTreeSet<String>) {
         self.redacted = true;
-        let mut numbers = BTreeMap::new();
+        let mut numbers = Numbers::new();
         for wait in &mut self.waits {
-            let resource = &mut wait.resource;
-            if resource.description.is_none() && !readable.contains(&wait.lockspace) {
-                let name = (std::mem::take(&mut resource.name), resource.name_hex.take());
-                let next = numbers.len() + 1;
-                let number = numbers
-                    .entry((wait.lockspace.clone(), name))
-                    .or_insert(next);
-                resource.name = format!("#{number}");
-            }
-            wait.resource.path = None;
+            wait.resource
+                .redact(&wait.lockspace, readable, &mut numbers);
             wait.process.name = None;
             for blocker in &mut wait.blockers {
                 blocker.process.name = None;

@@ -5,6 +5,9 @@
 //! logs. Programs join and leave lockspaces through the kernel.
 
 pub mod blockers;
+pub mod hang;
+pub mod hot;
+pub mod users;
 
 use std::fmt;
 use std::path::Path;
@@ -46,15 +49,37 @@ pub enum Request {
     /// The waiting lock requests of the whole cluster. Anybody may ask. Allow
     /// [`blockers::TIMEOUT`] for the reply, which later replies can overtake.
     Blockers,
+    /// The lockspaces of the whole cluster, without processes and locks. Anybody may ask.
+    Storage,
+    /// The same with them.
+    Users,
+    /// Samples the locks of the whole cluster. Anybody may ask.
+    Hot,
 }
 
 impl Request {
+    /// How long to wait for the reply.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        match self {
+            Self::Blockers => blockers::TIMEOUT,
+            Self::Users => users::TIMEOUT,
+            Self::Hot => hot::TIMEOUT,
+            Self::Status
+            | Self::Lockspaces
+            | Self::Storage
+            | Self::Dump
+            | Self::Plocks { .. }
+            | Self::PlockLog => CALL_TIMEOUT,
+        }
+    }
+
     /// Whether users without privileges may ask it. The man page lists these requests.
     #[must_use]
     pub fn is_public(&self) -> bool {
         match self {
-            Self::Status | Self::Lockspaces | Self::Blockers => true,
-            Self::Dump | Self::Plocks { .. } | Self::PlockLog => false,
+            Self::Status | Self::Lockspaces | Self::Blockers | Self::Storage | Self::Hot => true,
+            Self::Dump | Self::Plocks { .. } | Self::PlockLog | Self::Users => false,
         }
     }
 }
@@ -73,6 +98,10 @@ pub enum Reply {
     Plocks(Option<Plocks>),
     /// To [`Request::Blockers`].
     Blockers(Box<blockers::Blockers>),
+    /// To [`Request::Storage`] and [`Request::Users`].
+    Users(users::Users),
+    /// To [`Request::Hot`].
+    Hot(hot::Hot),
 }
 
 /// POSIX locks of a lockspace, by file.
@@ -271,6 +300,9 @@ pub struct Lockspace {
     /// Whether this node refuses new POSIX locks, because the lockspace has reached their limit.
     #[serde(default)]
     pub plocks_full: bool,
+    /// Why its file system hangs on this node; absent if it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hang: Option<hang::Hang>,
 }
 
 impl Lockspace {

@@ -16,6 +16,7 @@ use crate::plock::Plocks;
 use crate::plock::reader::Locks;
 use crate::report;
 use crate::waits;
+use crate::waits::Topic;
 
 /// How long a listing waits for the kernel to return the delegated files. A worker of the kernel
 /// does that without waiting for any program or node.
@@ -39,18 +40,22 @@ impl Daemon {
             return;
         }
         let locks = self.locks.lock().await;
+        let ask_all = |topic| {
+            let requester = waits::Requester {
+                client,
+                id,
+                is_privileged: peer.is_privileged(),
+                public_names: self.settings.public_names,
+                peer,
+                names: Arc::clone(&self.settings.names),
+            };
+            self.waits.ask(topic, requester);
+        };
         let reply = match request {
-            Request::Blockers => {
-                self.waits.ask(waits::Requester {
-                    client,
-                    id,
-                    is_privileged: peer.is_privileged(),
-                    public_names: self.settings.public_names,
-                    peer,
-                    names: Arc::clone(&self.settings.names),
-                });
-                return;
-            }
+            Request::Blockers => return ask_all(Topic::Blockers),
+            Request::Storage => return ask_all(Topic::Storage),
+            Request::Users => return ask_all(Topic::Users),
+            Request::Hot => return ask_all(Topic::Hot),
             Request::Status => Reply::Status(Box::new(self.status())),
             Request::Lockspaces => Reply::Lockspaces(self.lockspaces(&locks.plocks)),
             Request::Dump => Reply::Dump(self.log.dump()),
@@ -77,6 +82,7 @@ impl Daemon {
             .map(|one| dlm_controld_client::Lockspace {
                 delegated_files: plocks.delegations(&one.name).count(),
                 plocks_full: plocks.is_full(&one.name),
+                hang: self.waits.hang(&one.name),
                 ..report::lockspace(one, &self.history)
             })
             .collect()

@@ -28,6 +28,7 @@ fn sample() -> Lockspace {
     Lockspace {
         delegated_files: 0,
         plocks_full: false,
+        hang: None,
         name: "shared".into(),
         id: 0x0102_0304,
         flags: 0,

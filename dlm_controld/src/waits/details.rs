@@ -1,15 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Finds the processes and paths behind waits.
 //!
-//! Nothing here may enter a cluster file system: even stat(2) would wait for the lock in question.
-//! Paths therefore come from the links in `/proc/PID/fd`, and inode numbers from `fdinfo`.
+//! Nothing here may wait in a cluster file system: even stat(2) would wait for the lock in
+//! question. Paths therefore come from the links in `/proc/PID/fd`, or from [`paths`].
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
 use std::time::Instant;
 
 use dlm_controld_core::NodeId;
+use dlm_controld_core::waits::Mode;
+use dlm_users::Device;
+use dlm_users::Use;
+use dlm_users::files::entries;
+use dlm_users::files::field;
+use dlm_users::files::name;
+use dlm_users::files::text;
+use dlm_users::mounts;
+use dlm_users::paths;
+use dlm_users::paths::Inode;
+use dlm_waits::file_locks::FileLock;
 use dlm_waits::gfs2;
 use dlm_waits::gfs2::Glock;
 use dlm_waits::gfs2::GlockId;
@@ -20,10 +33,7 @@ use dlm_waits::report::WAIT_LIMIT;
 use dlm_waits::report::Wanted;
 
 use super::files::Lines;
-use super::files::entries;
-use super::files::field;
 use super::files::share;
-use super::files::text;
 use super::processes::Processes;
 
 /// Longer paths are shortened at the front, to this many bytes.
@@ -32,8 +42,8 @@ const PATH_LIMIT: usize = 256;
 /// Most open files of one process that are examined.
 const FILE_LIMIT: usize = 4096;
 
-/// Major and minor number.
-type Device = (u32, u32);
+/// How long the look-ups of one file system's paths may take.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
 
 struct Search<'a> {
     root: &'a Path,
@@ -48,9 +58,13 @@ pub(super) fn read(root: &Path, node: NodeId, wanted: &Wanted, deadline: Instant
         deadline,
         found: Details::default(),
     };
+    let uses = dlm_users::uses(root);
+    let usage = |lockspace: &str| uses.iter().find(|it| it.lockspace == lockspace);
     for (left, (lockspace, ids)) in wanted.glocks.iter().enumerate().rev() {
-        // One share is left for processes and paths.
-        search.glocks(lockspace, ids, share(deadline, left + 2));
+        if let Some(usage) = usage(lockspace) {
+            // One share is left for processes and paths.
+            search.glocks(usage, ids, share(deadline, left + 2));
+        }
     }
     let glocks = search.found.glocks.values().flatten();
     let users = glocks.flat_map(|glock| glock.holders.iter().chain(&glock.waiters));
@@ -68,9 +82,9 @@ pub(super) fn read(root: &Path, node: NodeId, wanted: &Wanted, deadline: Instant
         }
     }
     for (lockspace, objects) in &wanted.objects {
-        let mut paths = match search.device(lockspace) {
-            Some(device) => search.open_files(device),
-            None => search.volumes(),
+        let mut paths = match usage(lockspace).filter(|it| it.kind.is_file_system()) {
+            Some(usage) => search.files(usage, objects),
+            None => volumes(root),
         };
         let found = objects
             .iter()
@@ -81,33 +95,20 @@ pub(super) fn read(root: &Path, node: NodeId, wanted: &Wanted, deadline: Instant
     search.found
 }
 
+/// The paths of a file system's inodes, as far as this node has their names cached.
+pub(super) fn look_up(root: &Path, usage: &Use, inodes: &[Inode]) -> BTreeMap<u64, String> {
+    let all = mounts::own(root);
+    let Some(mount) = usage.mounts(&all).next() else {
+        return BTreeMap::new();
+    };
+    let mut found = paths::find(mount, inodes, Instant::now() + LOOKUP_LIMIT);
+    found.values_mut().for_each(|path| *path = shorten(path));
+    found
+}
+
 impl Search<'_> {
-    /// GFS2 names its directories `CLUSTER:LOCKSPACE`.
-    fn gfs2_table(&self, lockspace: &str) -> Option<String> {
-        let tables = entries(self.root.join("sys/fs/gfs2"));
-        let mut tables = tables.filter_map(|entry| entry.file_name().into_string().ok());
-        tables.find(|table| {
-            table
-                .split_once(':')
-                .is_some_and(|(_, name)| name == lockspace)
-        })
-    }
-
-    /// The device of the file system that uses a lockspace.
-    fn device(&self, lockspace: &str) -> Option<Device> {
-        if let Some(table) = self.gfs2_table(lockspace) {
-            return device(&text(&self.root.join(format!("sys/fs/gfs2/{table}/id")))?);
-        }
-        let mut all = entries(self.root.join("sys/kernel/debug/ocfs2"));
-        let directory = all.find(|entry| entry.file_name() == lockspace)?.path();
-        device(field(
-            &text(&directory.join("fs_state"))?,
-            "    Device => Id:",
-        )?)
-    }
-
-    fn glocks(&mut self, lockspace: &str, ids: &BTreeSet<GlockId>, deadline: Instant) {
-        let Some(table) = self.gfs2_table(lockspace) else {
+    fn glocks(&mut self, usage: &Use, ids: &BTreeSet<GlockId>, deadline: Instant) {
+        let Some(table) = usage.gfs2_directory(self.root).map(|it| name(&it)) else {
             return;
         };
         let path = self
@@ -120,14 +121,12 @@ impl Search<'_> {
             let text = format!("file system {table} has too many waits to read all");
             self.found.problems.push(text);
         }
-        if let Some(device) = self.device(lockspace) {
-            self.name_flock_holders(device, &mut glocks);
-        }
-        self.found.glocks.insert(lockspace.to_owned(), glocks);
+        self.name_flock_holders(usage, &mut glocks);
+        self.found.glocks.insert(usage.lockspace.clone(), glocks);
     }
 
     /// GFS2 does not report who holds a flock, but the VFS does.
-    fn name_flock_holders(&self, device: Device, glocks: &mut [Glock]) {
+    fn name_flock_holders(&self, usage: &Use, glocks: &mut [Glock]) {
         let flocks = glocks.iter_mut().filter(|one| one.id.kind == gfs2::FLOCK);
         let held = flocks.filter(|one| !one.holders.is_empty());
         let mut held: BTreeMap<_, _> = held.map(|one| (one.id.number, &mut one.holders)).collect();
@@ -135,64 +134,65 @@ impl Search<'_> {
             return;
         }
         let lines = Lines::open(self.root.join("proc/locks"), share(self.deadline, 2));
-        for (inode, holder) in lines.filter_map(|line| gfs2::flock_line(&line, device)) {
-            if let Some(holders) = held.get_mut(&inode) {
-                holders.retain(|(pid, _)| ![0, holder.0].contains(pid));
-                holders.push(holder);
+        let locks = lines.filter_map(|line| FileLock::parse(&line));
+        for lock in locks.filter(|it| it.is_flock && usage.devices.contains(&it.device)) {
+            if let Some(holders) = held.get_mut(&lock.inode) {
+                holders.retain(|(pid, _)| ![0, lock.pid].contains(pid));
+                let mode = if lock.is_exclusive {
+                    Mode::Ex
+                } else {
+                    Mode::Pr
+                };
+                holders.push((lock.pid, mode));
                 holders.truncate(HOLDER_LIMIT);
             }
         }
     }
 
-    /// The files on a device that the described processes have open.
-    fn open_files(&self, on: Device) -> BTreeMap<Object, String> {
+    /// The paths of at least these objects, as far as they can be found. A glock has a generation
+    /// only on a node that holds it, where the look-up does not wait for it.
+    fn files(&self, usage: &Use, objects: &BTreeSet<Object>) -> BTreeMap<Object, String> {
+        let mut paths = self.open_files(&usage.devices);
+        let glocks = self.found.glocks.get(&usage.lockspace).into_iter();
+        let inodes = glocks.flatten().filter_map(|glock| {
+            let (number, generation) = (glock.id.number, glock.generation);
+            let object = Object::Inode(number);
+            let is_wanted = objects.contains(&object) && !paths.contains_key(&object);
+            (is_wanted && generation.is_some()).then_some(Inode { number, generation })
+        });
+        let found = look_up(self.root, usage, &Vec::from_iter(inodes));
+        paths.extend(found.into_iter().map(|it| (Object::Inode(it.0), it.1)));
+        paths
+    }
+
+    /// The files on these devices that the described processes have open.
+    fn open_files(&self, devices: &[Device]) -> BTreeMap<Object, String> {
         let has_time = || Instant::now() < self.deadline;
         let pids: BTreeSet<u32> = self.found.threads.values().map(|(pid, _)| *pid).collect();
         let mut paths = BTreeMap::new();
         for pid in pids.into_iter().take_while(|_| has_time()) {
             let process = self.root.join(format!("proc/{pid}"));
-            let mount = |line: String| {
-                let mut words = line.split(' ');
-                let id = words.next()?.to_owned();
-                (device(words.nth(1)?)? == on).then_some(id)
-            };
-            let mounts = Lines::open(process.join("mountinfo"), self.deadline);
-            let mounts: BTreeSet<String> = mounts.filter_map(mount).collect();
-            let file = |fd: std::fs::DirEntry| {
-                let path = std::fs::read_link(fd.path())
-                    .ok()
-                    .filter(|path| path.has_root())?;
-                let info = text(&process.join("fdinfo").join(fd.file_name()))?;
-                mounts.get(field(&info, "mnt_id:")?)?;
+            let mut mounts = mounts::of_process(&process);
+            mounts.retain(|mount| devices.contains(&mount.device));
+            let file = |link: PathBuf| {
+                let path = link.read_link().ok().filter(|path| path.has_root())?;
+                let info = text(&process.join("fdinfo").join(name(&link)));
+                let id: u64 = field(&info, "mnt_id:")?.parse().ok()?;
+                mounts.iter().find(|mount| mount.id == id)?;
                 let inode = field(&info, "ino:")?.parse().ok()?;
                 Some((Object::Inode(inode), shorten(&path.to_string_lossy())))
             };
-            let fds = entries(process.join("fd")).take(FILE_LIMIT);
-            paths.extend(fds.take_while(|_| has_time()).filter_map(file));
+            let links = entries(&process.join("fd")).into_iter().take(FILE_LIMIT);
+            paths.extend(links.take_while(|_| has_time()).filter_map(file));
         }
         paths
     }
-
-    /// The active logical volumes. Their device-mapper UUID is `LVM-`, then the group's UUID and
-    /// the volume's.
-    fn volumes(&self) -> BTreeMap<Object, String> {
-        let volume = |block: std::fs::DirEntry| {
-            let uuid = text(&block.path().join("dm/uuid"))?;
-            let uuid = uuid.strip_prefix("LVM-")?.get(32..)?.to_owned();
-            let name = text(&block.path().join("dm/name"))?;
-            Some((Object::Volume(uuid), format!("/dev/mapper/{name}")))
-        };
-        let blocks = entries(self.root.join("sys/block"));
-        blocks
-            .take_while(|_| Instant::now() < self.deadline)
-            .filter_map(volume)
-            .collect()
-    }
 }
 
-fn device(text: &str) -> Option<Device> {
-    let (major, minor) = text.split_once([':', ','])?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
+fn volumes(root: &Path) -> BTreeMap<Object, String> {
+    let all = dlm_users::volumes(root).into_iter();
+    all.map(|it| (Object::Volume(it.uuid), format!("/dev/mapper/{}", it.name)))
+        .collect()
 }
 
 fn shorten(path: &str) -> String {
@@ -205,13 +205,13 @@ fn shorten(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
-    use std::time::Duration;
-
-    use dlm_controld_core::waits::Mode;
 
     use super::*;
 
     const FILES: &[(&str, &[u8])] = &[
+        ("sys/kernel/dlm/C0/id", b"1\n"),
+        ("sys/kernel/dlm/web/id", b"2\n"),
+        ("sys/block/dm-0/dev", b"253:0\n"),
         ("sys/fs/gfs2/alpha:web/id", b"253:16\n"),
         (
             "sys/kernel/debug/gfs2/alpha:web/glocks",
@@ -236,7 +236,7 @@ mod tests {
         ("proc/7/comm", b"a\n\xff\n"),
         (
             "proc/7/mountinfo",
-            b"30 1 253:16 / /web rw\n31 1 8:1 / /ocfs2 rw\n",
+            b"30 1 253:16 / /web rw - gfs2 a rw\n31 1 8:1 / /ocfs2 rw - ocfs2 b rw\n",
         ),
         ("proc/7/fdinfo/3", b"mnt_id:\t30\nino:\t42\n"),
         ("proc/7/fdinfo/4", b"mnt_id:\t31\nino:\t42\n"),

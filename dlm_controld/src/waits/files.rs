@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::io::BufRead;
 use std::io::BufReader;
-use std::path::Path;
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -54,24 +53,4 @@ impl Iterator for Lines {
 pub(super) fn share(deadline: Instant, parts: usize) -> Instant {
     let (now, parts) = (Instant::now(), u32::try_from(parts).unwrap_or(u32::MAX));
     now + deadline.saturating_duration_since(now) / parts.max(1)
-}
-
-/// A short file without its final newline.
-pub(super) fn text(path: &Path) -> Option<String> {
-    let bytes = std::fs::read(path).ok()?;
-    Some(String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into_owned())
-}
-
-/// The entries of a directory; none if it cannot be read.
-pub(super) fn entries(directory: PathBuf) -> impl Iterator<Item = std::fs::DirEntry> {
-    std::fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .map_while(Result::ok)
-}
-
-/// The first word after `key` at the start of a line.
-pub(super) fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    text.lines()
-        .find_map(|line| line.strip_prefix(key)?.split_whitespace().next())
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 use dlm_client::Client;
+use dlm_client::Lock;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 
 use super::files::Lines;
 use super::files::share;
+use super::watched::Observed;
 use super::watched::Watched;
 use crate::plock::reader::Locks;
 use crate::plock::reader::since;
@@ -36,6 +38,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(1);
 /// The sources on this node.
 pub(crate) struct Local {
     pub(crate) node: NodeId,
+    pub(crate) cluster: String,
     /// Looking for the netlink family of the in-tree module would run modprobe each time.
     pub(crate) is_in_tree: bool,
     pub(crate) sockets: Sockets,
@@ -43,6 +46,8 @@ pub(crate) struct Local {
     /// The zero of the POSIX locks' clock.
     pub(crate) begun: Instant,
     pub(crate) watched: watch::Receiver<Watched>,
+    /// The last result of the search for hangs.
+    pub(crate) observed: watch::Sender<Observed>,
 }
 
 impl Local {
@@ -57,6 +62,16 @@ impl Local {
             return Err("unexpected reply from dlm_controld".to_owned());
         };
         Ok((status, all.into_iter().map(space).collect()))
+    }
+
+    /// All locks of a program's lockspace, from debugfs.
+    pub(super) fn list(&self, lockspace: &str, deadline: Instant) -> Result<Vec<Lock>, String> {
+        let path = format!("/sys/kernel/debug/dlm/{lockspace}_all");
+        let now_ns = clock_ns(ClockId::CLOCK_MONOTONIC);
+        let mut lines = Lines::open(path.into(), deadline);
+        let text: String = lines.by_ref().map(|line| line + "\n").collect();
+        lines.problem().map_or(Ok(()), Err)?;
+        scan::records(&text, self.node, now_ns).map_err(|error| format!("{error:#}"))
     }
 
     /// The answer in the first round.
@@ -81,7 +96,7 @@ impl Local {
         report
     }
 
-    fn contended(
+    pub(super) fn contended(
         &self,
         lockspace: &str,
         deadline: Instant,

@@ -15,12 +15,8 @@ use dlm_client::Lock;
 use dlm_client::device;
 use dlm_controld_core::deadlock;
 use dlm_controld_core::deadlock::Epoch;
-use dlm_waits::scan;
-use nix::time::ClockId;
 
-use super::files::Lines;
 use super::local::Local;
-use super::local::clock_ns;
 use crate::kernel::configfs::has_recovered;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -132,12 +128,7 @@ impl Module<'_> {
     /// program's lockspace has a device.
     fn list(&mut self) -> Outcome<&[Lock]> {
         if self.listed.is_none() && device::minor(&self.device()).is_ok() {
-            let path = format!("/sys/kernel/debug/dlm/{}_all", self.name);
-            let now_ns = clock_ns(ClockId::CLOCK_MONOTONIC);
-            let mut lines = Lines::open(path.into(), self.deadline);
-            let text: String = lines.by_ref().map(|line| line + "\n").collect();
-            lines.problem().map_or(Ok(()), Err)?;
-            self.listed = Some(scan::records(&text, self.local.node, now_ns)?);
+            self.listed = Some(self.local.list(self.name, self.deadline)?);
         }
         Ok(self.listed.as_deref().unwrap_or_default())
     }

@@ -35,7 +35,7 @@ use crate::plock::reader::since;
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(5);
 
-type Ask = (BTreeSet<NodeId>, Vec<u8>, oneshot::Sender<Answers>);
+type Ask = (BTreeSet<NodeId>, Vec<u8>, u64, oneshot::Sender<Answers>);
 type Frame = ServerFrame<cmand_client::Reply, Event>;
 
 /// Starts rounds.
@@ -71,10 +71,11 @@ pub(super) fn new(node: NodeId, readers: Readers) -> (Peers, Link) {
 impl Peers {
     /// Asks this node and `nodes`; see [`Exchange::ask`].
     pub(super) async fn ask(&self, nodes: BTreeSet<NodeId>, question: &Question) -> Answers {
+        let limit_ms = question.round_limit().as_millis() as u64;
         let question = serde_json::to_vec(question).expect("map keys are strings");
         let (sender, answers) = oneshot::channel();
         // If the link has ended, there are no answers.
-        let _ = self.0.send((nodes, question, sender));
+        let _ = self.0.send((nodes, question, limit_ms, sender));
         answers.await.unwrap_or_default()
     }
 }
@@ -90,8 +91,8 @@ impl Link {
             tokio::select! {
                 _ = &mut stop => return self.leave().await,
                 frame = next(&mut self.cmand) => self.handle(frame, &mut fx),
-                Some((nodes, question, done)) = self.asks.recv() => {
-                    let round = self.exchange.ask(self.now(), &nodes, question, &mut fx);
+                Some((nodes, question, limit_ms, done)) = self.asks.recv() => {
+                    let round = self.exchange.ask(self.now(), &nodes, question, limit_ms, &mut fx);
                     self.rounds.insert(round, done);
                 }
                 Some((round, answer)) = self.readers.next() => {

@@ -5,11 +5,11 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use dlm_users::files::entries;
+use dlm_users::files::field;
+use dlm_users::files::name;
+use dlm_users::files::text;
 use dlm_waits::names::WATCHER;
-
-use super::files::entries;
-use super::files::field;
-use super::files::text;
 
 /// The most ancestors of a process that are examined.
 const DEPTH_LIMIT: usize = 64;
@@ -51,8 +51,8 @@ impl<'a> Processes<'a> {
     }
 
     fn read_children(&self) -> BTreeMap<u32, u32> {
-        let pids = entries(self.root.join("proc"));
-        let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+        let pids = entries(&self.root.join("proc"));
+        let pids = pids.iter().filter_map(|it| name(it).parse::<u32>().ok());
         let mut children = BTreeMap::new();
         for (pid, parent) in pids.filter_map(|pid| Some((pid, self.number(pid, "PPid:")?))) {
             // The command is older than the orphans that its watcher has adopted.
@@ -63,11 +63,12 @@ impl<'a> Processes<'a> {
     }
 
     fn number(&self, id: u32, key: &str) -> Option<u32> {
-        let status = text(&self.root.join(format!("proc/{id}/status")))?;
+        let status = text(&self.root.join(format!("proc/{id}/status")));
         field(&status, key)?.parse().ok()
     }
 
     fn name(&self, pid: u32) -> Option<String> {
-        text(&self.root.join(format!("proc/{pid}/comm")))
+        let path = self.root.join(format!("proc/{pid}/comm"));
+        path.exists().then(|| text(&path))
     }
 }

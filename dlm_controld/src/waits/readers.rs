@@ -10,7 +10,9 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 use std::time::Instant;
 
+use dlm_controld_client::hot::SAMPLE;
 use dlm_controld_core::deadlock;
+use dlm_controld_core::waits::exchange::MESSAGE_LIMIT;
 use dlm_controld_core::waits::exchange::ROUND_MS;
 use dlm_controld_core::waits::exchange::Round;
 use dlm_waits::report::Wanted;
@@ -20,15 +22,17 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::details;
+use super::hot;
 use super::local::Local;
 use super::local::clock_ns;
 use super::module;
+use super::users;
 
 /// Questions that wait for one thread. Further ones are dropped.
 const QUEUE_LIMIT: usize = 64;
 
-/// The time for one answer. A question that has waited for another is still answered in its round.
-const READ_LIMIT: Duration = Duration::from_millis(ROUND_MS * 2 / 5);
+/// The number of threads; see [`Question::thread`].
+const THREADS: usize = 5;
 
 /// A question between nodes, in JSON. `limit` is the size of the answer in bytes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +44,47 @@ pub(super) enum Question {
     Details { wanted: Wanted, limit: usize },
     /// Answered by a [`deadlock::Answer`] or null.
     Deadlock(deadlock::Question),
+    /// Answered by a [`dlm_waits::users::Answer`] without processes and locks.
+    Storage,
+    /// Answered by a [`dlm_waits::users::Answer`].
+    Users { limit: usize },
+    /// Answered by a [`dlm_waits::hot::Answer`].
+    Hot,
+}
+
+impl Question {
+    /// How long its round waits for answers.
+    pub(super) fn round_limit(&self) -> Duration {
+        match self {
+            // `cman_tool status` must not wait long for a node that hangs.
+            Self::Storage => Duration::from_millis(500),
+            // A million glocks take some seconds to read.
+            Self::Details { wanted, .. } if !wanted.glocks.is_empty() => Duration::from_secs(25),
+            Self::Waits { .. } | Self::Details { .. } | Self::Deadlock(_) => {
+                Duration::from_millis(ROUND_MS)
+            }
+            Self::Users { .. } => Duration::from_secs(10),
+            Self::Hot => SAMPLE + Duration::from_secs(4),
+        }
+    }
+
+    /// The time for one answer. A question that has waited for another is still answered in its
+    /// round, unless it is one that reads all glocks.
+    fn read_limit(&self) -> Duration {
+        let limit = self.round_limit();
+        (limit * 2 / 5).max(limit.saturating_sub(Duration::from_secs(5)))
+    }
+
+    /// Questions share a thread only if neither would be delayed beyond its round.
+    fn thread(&self) -> usize {
+        match self {
+            Self::Waits { .. } => 0,
+            Self::Details { .. } | Self::Users { .. } => 1,
+            Self::Deadlock(_) => 2,
+            Self::Storage => 3,
+            Self::Hot => 4,
+        }
+    }
 }
 
 struct Job {
@@ -48,46 +93,35 @@ struct Job {
     expires: Instant,
 }
 
-/// One thread each for the lock manager, for processes and file systems, and for deadlocks.
 pub(super) struct Readers {
-    locks: SyncSender<Job>,
-    details: SyncSender<Job>,
-    deadlocks: SyncSender<Job>,
+    queues: Vec<SyncSender<Job>>,
     answers: mpsc::Receiver<(Round, Vec<u8>)>,
 }
 
 impl Readers {
     pub(super) fn start(local: &Arc<Local>) -> std::io::Result<Self> {
         let (sender, answers) = mpsc::channel(1);
-        let spawn = |name: &str| {
+        let spawn = |number| {
             let (queue, jobs) = sync_channel(QUEUE_LIMIT);
             let (local, sender) = (Arc::clone(local), sender.clone());
-            let thread = std::thread::Builder::new().name(name.to_owned());
+            let thread = std::thread::Builder::new().name(format!("waits-{number}"));
             thread
                 .spawn(move || work(&local, &jobs, &sender))
                 .map(|_| queue)
         };
         Ok(Self {
-            locks: spawn("waits-locks")?,
-            details: spawn("waits-details")?,
-            deadlocks: spawn("waits-deadlock")?,
+            queues: (0..THREADS).map(spawn).collect::<Result<_, _>>()?,
             answers,
         })
     }
 
     /// Queues a question. If it is unknown or the queue is full, the requester times out.
     pub(super) fn give(&self, round: Round, question: &[u8]) {
-        if let Ok(question) = serde_json::from_slice(question) {
-            let queue = match question {
-                Question::Waits { .. } => &self.locks,
-                Question::Details { .. } => &self.details,
-                Question::Deadlock(_) => &self.deadlocks,
-            };
-            let expires = Instant::now() + Duration::from_millis(ROUND_MS);
-            let _ = queue.try_send(Job {
+        if let Ok(question) = serde_json::from_slice::<Question>(question) {
+            let _ = self.queues[question.thread()].try_send(Job {
                 round,
+                expires: Instant::now() + question.round_limit(),
                 question,
-                expires,
             });
         }
     }
@@ -98,7 +132,8 @@ impl Readers {
     }
 }
 
-/// Equal questions share a read, which begins after all of them have arrived.
+/// Equal questions share a read, which begins after all of them have arrived. A sample takes so
+/// long that it also serves those that arrive meanwhile.
 fn work(local: &Local, jobs: &Receiver<Job>, answers: &mpsc::Sender<(Round, Vec<u8>)>) {
     while let Ok(first) = jobs.recv() {
         let mut batch = vec![first];
@@ -109,6 +144,9 @@ fn work(local: &Local, jobs: &Receiver<Job>, answers: &mpsc::Sender<(Round, Vec<
                 continue;
             }
             let answer = answer(local, &job.question);
+            if job.question == Question::Hot {
+                batch.extend(jobs.try_iter().take(QUEUE_LIMIT));
+            }
             let equal = batch.extract_if(.., |other| other.question == job.question);
             for round in equal.map(|other| other.round).chain([job.round]) {
                 if answers.blocking_send((round, answer.clone())).is_err() {
@@ -121,7 +159,7 @@ fn work(local: &Local, jobs: &Receiver<Job>, answers: &mpsc::Sender<(Round, Vec<
 
 fn answer(local: &Local, question: &Question) -> Vec<u8> {
     let cpu_ms = || clock_ns(ClockId::CLOCK_THREAD_CPUTIME_ID) / 1_000_000;
-    let (before_ms, deadline) = (cpu_ms(), Instant::now() + READ_LIMIT);
+    let (before_ms, deadline) = (cpu_ms(), Instant::now() + question.read_limit());
     match question {
         Question::Deadlock(question) => module::answer(local, question, deadline),
         Question::Waits { limit } => {
@@ -134,5 +172,8 @@ fn answer(local: &Local, question: &Question) -> Vec<u8> {
             details.cost_ms = cpu_ms().saturating_sub(before_ms);
             details.encode(*limit)
         }
+        Question::Storage => users::storage(local).encode(MESSAGE_LIMIT),
+        Question::Users { limit } => users::users(local, deadline).encode(*limit),
+        Question::Hot => serde_json::to_vec(&hot::sample()).expect("an answer has no maps"),
     }
 }

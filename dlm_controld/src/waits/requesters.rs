@@ -2,11 +2,12 @@
 //! Shares reports among clients, so that many cost the cluster no more than one.
 //!
 //! A privileged client gets a report that was collected after its request. Unprivileged clients are
-//! answered together, once a second at most, and get the last report again if that was expensive.
+//! answered together, at intervals, and get the last report again if that was expensive.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +15,13 @@ use cluster_rt::server::ClientId;
 use cluster_rt::server::Peer;
 use dlm_controld_client::Reply;
 use dlm_controld_client::blockers::Blockers;
+use dlm_controld_client::hot::Hot;
+use dlm_controld_client::users::Users;
 use dlm_controld_core::NodeId;
+use dlm_users::files::entries;
+use dlm_users::files::name;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
-
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A report is reused for this multiple of the processor time that it cost all nodes together.
 const REUSE_FACTOR: u32 = 10;
@@ -36,13 +39,48 @@ pub(crate) struct Requester {
     pub(crate) names: Names,
 }
 
+/// What clients can ask all nodes for.
+pub(super) trait Report: Clone + Default {
+    /// The shortest time between two answers to unprivileged clients.
+    const INTERVAL: Duration = Duration::from_secs(1);
+
+    /// The reply to a client that may see the names of only the `readable` lockspaces' locks, or
+    /// all names if that is `None`.
+    fn reply(self, cached_ms: u64, readable: Option<&BTreeSet<String>>) -> Reply;
+}
+
+impl Report for Blockers {
+    fn reply(mut self, cached_ms: u64, readable: Option<&BTreeSet<String>>) -> Reply {
+        self.cached_ms = cached_ms;
+        readable.into_iter().for_each(|names| self.redact(names));
+        Reply::Blockers(Box::new(self))
+    }
+}
+
+impl Report for Hot {
+    fn reply(mut self, cached_ms: u64, readable: Option<&BTreeSet<String>>) -> Reply {
+        self.cached_ms = cached_ms;
+        readable.into_iter().for_each(|names| self.redact(names));
+        Reply::Hot(self)
+    }
+}
+
+/// Only privileged clients can ask for the form that has names.
+impl Report for Users {
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    fn reply(self, _: u64, _: Option<&BTreeSet<String>>) -> Reply {
+        Reply::Users(self)
+    }
+}
+
 /// Answers requests until their channel closes. `gather` returns a report and its cost.
-pub(super) async fn serve(
+pub(super) async fn serve<R: Report>(
     mut requests: UnboundedReceiver<Requester>,
-    gather: impl AsyncFn(Names) -> (Blockers, Duration),
+    gather: impl AsyncFn(Names) -> (R, Duration),
     reply: impl Fn(&Requester, &Reply),
 ) {
-    let mut last = Blockers::default();
+    let mut last = R::default();
     let [mut collected, mut expires, mut next_turn] = [Instant::now(); 3];
     while let Some(first) = requests.recv().await {
         let names = Arc::clone(&first.names);
@@ -55,31 +93,29 @@ pub(super) async fn serve(
             requesters.push(requester);
         }
         requesters.extend(std::iter::from_fn(|| requests.try_recv().ok()));
-        next_turn = Instant::now() + INTERVAL;
+        next_turn = Instant::now() + R::INTERVAL;
+        let mut cached_ms = 0;
         if requesters.iter().any(|requester| requester.is_privileged) || Instant::now() >= expires {
             let cost;
             (last, cost) = gather(names).await;
             collected = Instant::now();
             expires = collected + cost.saturating_mul(REUSE_FACTOR).min(REUSE_LIMIT);
         } else {
-            last.cached_ms = u64::try_from(collected.elapsed().as_millis()).unwrap_or(u64::MAX);
+            cached_ms = u64::try_from(collected.elapsed().as_millis()).unwrap_or(u64::MAX);
         }
         let mut answers = BTreeMap::new();
         for requester in requesters {
             let sees_all = requester.is_privileged || requester.public_names;
-            let readable = (!sees_all).then(|| readable_lockspaces(requester.peer, &last));
-            let answer = answers.entry(readable).or_insert_with_key(|readable| {
-                let mut report = Box::new(last.clone());
-                readable.iter().for_each(|readable| report.redact(readable));
-                Reply::Blockers(report)
-            });
+            let readable = (!sees_all).then(|| readable_lockspaces(requester.peer));
+            let answer = answers.entry(readable);
+            let answer = answer.or_insert_with_key(|it| last.clone().reply(cached_ms, it.as_ref()));
             reply(&requester, answer);
         }
     }
 }
 
 /// The lockspaces whose devices this client can open.
-fn readable_lockspaces(peer: Peer, report: &Blockers) -> BTreeSet<String> {
+fn readable_lockspaces(peer: Peer) -> BTreeSet<String> {
     let status = std::fs::read(format!("/proc/{}/status", peer.pid)).unwrap_or_default();
     let groups = groups_in(&String::from_utf8_lossy(&status), peer.uid);
     let can_open = |name: &String| {
@@ -94,7 +130,8 @@ fn readable_lockspaces(peer: Peer, report: &Blockers) -> BTreeSet<String> {
             device.mode() & read_write == read_write
         })
     };
-    let names = report.lockspaces.iter().map(|summary| summary.name.clone());
+    let lockspaces = entries(Path::new("/sys/kernel/dlm"));
+    let names = lockspaces.iter().map(|directory| name(directory));
     names.filter(can_open).collect()
 }
 

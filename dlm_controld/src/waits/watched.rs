@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The state that the daemon's loop shares with deadlock detection.
+//! The state that the daemon's loop and the service share.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use dlm_controld_client::hang::Hang;
 use dlm_controld_core::Controld;
 use dlm_controld_core::deadlock::Epoch;
 
@@ -12,6 +13,14 @@ use dlm_controld_core::deadlock::Epoch;
 pub(crate) struct Watched {
     pub(super) epochs: BTreeMap<String, Epoch>,
     pub(super) wait_ms: u32,
+}
+
+/// The state of this node's file systems, by lockspace.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    /// The age of the oldest request for one of its own locks.
+    pub(super) oldest_ms: BTreeMap<String, u64>,
+    pub(super) hangs: BTreeMap<String, Hang>,
 }
 
 impl Watched {

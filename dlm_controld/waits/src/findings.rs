@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use dlm_controld_client::Wait;
 use dlm_controld_client::blockers::Blockers;
-use dlm_controld_client::blockers::Source;
 use dlm_controld_client::blockers::Summary;
 use dlm_controld_core::NodeId;
 
@@ -20,6 +19,9 @@ use crate::report::NodeReport;
 use crate::report::Space;
 use crate::report::WAIT_LIMIT;
 use crate::report::Wanted;
+use crate::sources::Missing;
+use crate::sources::Names;
+use crate::sources::sources;
 
 /// Most threads to describe; keeps the question small.
 const THREAD_LIMIT: usize = 2 * WAIT_LIMIT;
@@ -28,13 +30,13 @@ const THREAD_LIMIT: usize = 2 * WAIT_LIMIT;
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
     /// The configured nodes.
-    pub names: BTreeMap<NodeId, String>,
+    pub names: Names,
     /// The answers of the first round.
     pub reports: BTreeMap<NodeId, NodeReport>,
     /// The answers of the second round.
     pub details: BTreeMap<NodeId, Details>,
     /// Why a node's answer is missing.
-    pub missing: BTreeMap<NodeId, &'static str>,
+    pub missing: Missing,
     /// The nodes that await fencing, with the last failure or the current step.
     pub fencing: BTreeMap<NodeId, String>,
 }
@@ -93,7 +95,7 @@ impl Findings {
         entries.truncate(WAIT_LIMIT);
         let waits = graph::link(&entries, &self.details);
         Blockers {
-            nodes: self.names.keys().map(|node| self.source(*node)).collect(),
+            nodes: sources(&self.names, &self.missing, |node| self.problems(node)),
             lockspaces,
             cycles: graph::cycles(&waits),
             waits,
@@ -101,18 +103,11 @@ impl Findings {
         }
     }
 
-    fn source(&self, node: NodeId) -> Source {
-        let (report, details) = (self.reports.get(&node), self.details.get(&node));
-        let mut problems = Vec::from_iter(self.missing.get(&node).map(ToString::to_string));
-        problems.extend(report.iter().flat_map(|one| one.problems.clone()));
+    fn problems(&self, node: NodeId) -> Option<Vec<String>> {
+        let mut problems = self.reports.get(&node)?.problems.clone();
+        let details = self.details.get(&node);
         problems.extend(details.iter().flat_map(|one| one.problems.clone()));
-        problems.dedup();
-        Source {
-            node,
-            name: self.list(&[node]),
-            answered: report.is_some(),
-            problems,
-        }
+        Some(problems)
     }
 
     fn summary(&self, name: &str, entries: &[Entry]) -> Summary {

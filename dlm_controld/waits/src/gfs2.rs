@@ -40,6 +40,9 @@ pub struct Glock {
     pub holders: Vec<(u32, Mode)>,
     /// Those that wait for it.
     pub waiters: Vec<(u32, Mode)>,
+    /// The generation of its inode, if this node has that cached and locked.
+    #[serde(skip)]
+    pub generation: Option<u64>,
 }
 
 /// Selects from the lines of `glocks` those glocks that are wanted or have a waiter.
@@ -59,7 +62,10 @@ pub fn glocks(
                 id,
                 holders: Vec::new(),
                 waiters: Vec::new(),
+                generation: None,
             });
+        } else if let Some((generation, glock)) = inode_line(&line).zip(found.last_mut()) {
+            glock.generation = Some(generation);
         } else if let Some(((holds, user), glock)) = holder_line(&line).zip(found.last_mut()) {
             let (users, limit) = if holds {
                 (&mut glock.holders, HOLDER_LIMIT)
@@ -94,6 +100,11 @@ fn glock_line(line: &str) -> Option<GlockId> {
     })
 }
 
+fn inode_line(line: &str) -> Option<u64> {
+    let [numbers, ..] = fields(line, " I: ", ["n:", "t:", "f:", "d:"])?;
+    numbers.split_once('/')?.0.parse().ok()
+}
+
 fn holder_line(line: &str) -> Option<(bool, (u32, Mode))> {
     let [state, flags, _, pid] = fields(line, " H: ", ["s:", "f:", "e:", "p:"])?;
     let mode = match state {
@@ -103,16 +114,4 @@ fn holder_line(line: &str) -> Option<(bool, (u32, Mode))> {
         _ => return None,
     };
     Some((flags.contains('H'), (pid.parse().ok()?, mode)))
-}
-
-/// The inode and holder in a line of `/proc/locks`, if that is a granted flock on this device.
-#[must_use]
-pub fn flock_line(line: &str, (major, minor): (u32, u32)) -> Option<(u64, (u32, Mode))> {
-    let words: Vec<_> = line.split_ascii_whitespace().collect();
-    let [_, "FLOCK", _, access, pid, file, ..] = words[..] else {
-        return None;
-    };
-    let inode = file.strip_prefix(&format!("{major:02x}:{minor:02x}:"))?;
-    let mode = if access == "READ" { Mode::Pr } else { Mode::Ex };
-    Some((inode.parse().ok()?, (pid.parse().ok()?, mode)))
 }

@@ -12,6 +12,7 @@ use dlm_controld_core::NodeId;
 use crate::entries::Entry;
 use crate::entries::Needs;
 use crate::entries::Party;
+use crate::names;
 use crate::names::Object;
 use crate::report::Details;
 
@@ -126,17 +127,11 @@ fn resource(entry: &Entry, details: &AllDetails) -> Resource {
             target.object.as_ref() == Some(object) && lockspace == entry.lockspace
         });
     Resource {
-        name: String::from_utf8_lossy(&target.name).into_owned(),
-        name_hex: str::from_utf8(&target.name)
-            .is_err()
-            .then(|| hex::encode(&target.name)),
         description: target.description.clone(),
-        inode: match target.object {
-            Some(Object::Inode(inode)) => Some(inode),
-            Some(Object::Volume(_)) | None => None,
-        },
+        inode: target.object.as_ref().and_then(Object::inode),
         path: path.map(|(.., path)| path.clone()),
         master: target.master,
+        ..names::resource(entry.lockspace, &target.name)
     }
 }
 

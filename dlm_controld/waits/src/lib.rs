@@ -9,17 +9,23 @@
 //! 2. Each node describes the processes and files that turned out to be involved
 //!    ([`report::Details`]).
 //!
-//! [`Findings`] joins the answers.
+//! [`Findings`] joins the answers. [`hang`] finds the root cause of a long wait in such a report.
+//! [`hot`] and [`users`] build the two reports that take one round.
 
 pub mod debugfs;
 mod entries;
+pub mod file_locks;
 mod findings;
 pub mod gfs2;
 mod graph;
+pub mod hang;
+pub mod hot;
 mod limits;
 pub mod names;
 pub mod report;
 pub mod scan;
+pub mod sources;
+pub mod users;
 
 pub use findings::Findings;
 

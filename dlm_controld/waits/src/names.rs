@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The resource names of GFS2, OCFS2 and lvmlockd, recognized by their format.
 
+use dlm_controld_client::blockers::Resource;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -29,6 +30,25 @@ pub enum User {
     Lvm,
 }
 
+/// What a lock is for, as far as a report tells the purposes apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The content of a file or a directory.
+    Inode,
+    /// The free space in one part of the disk.
+    ResourceGroup,
+    /// Moves between directories.
+    Rename,
+    /// A freeze of the file system.
+    Freeze,
+    /// A disk quota.
+    Quota,
+    /// Another of a file system's own locks.
+    Internal,
+    /// A flock, or a lock of LVM. Programs decide how long these are held.
+    Program,
+}
+
 /// What a name stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Meaning {
@@ -38,6 +58,10 @@ pub struct Meaning {
     pub text: String,
     /// What the lock protects.
     pub object: Option<Object>,
+    /// The generation of that inode, if the name has it.
+    pub generation: Option<u64>,
+    /// What the lock is for.
+    pub role: Role,
 }
 
 /// Decodes a resource name; `None` if it has no known format.
@@ -46,6 +70,36 @@ pub fn decode(lockspace: &str, name: &[u8]) -> Option<Meaning> {
     gfs2(name)
         .or_else(|| ocfs2(name))
         .or_else(|| lvm(lockspace, name))
+}
+
+/// Whether a file system takes this lock for itself, so that a long wait for it is a fault.
+#[must_use]
+pub fn is_internal(lockspace: &str, name: &[u8]) -> bool {
+    decode(lockspace, name).is_some_and(|meaning| meaning.role != Role::Program)
+}
+
+/// A name as clients get it, without a path or a master.
+#[must_use]
+pub fn resource(lockspace: &str, name: &[u8]) -> Resource {
+    let meaning = decode(lockspace, name);
+    Resource {
+        name: String::from_utf8_lossy(name).into_owned(),
+        name_hex: str::from_utf8(name).is_err().then(|| hex::encode(name)),
+        inode: meaning.as_ref().and_then(|it| it.object.as_ref()?.inode()),
+        description: meaning.map(|meaning| meaning.text),
+        ..Resource::default()
+    }
+}
+
+impl Object {
+    /// The number of a file.
+    #[must_use]
+    pub fn inode(&self) -> Option<u64> {
+        match self {
+            Self::Inode(number) => Some(*number),
+            Self::Volume(_) => None,
+        }
+    }
 }
 
 fn hex(digits: &[u8]) -> Option<u64> {
@@ -72,7 +126,18 @@ fn gfs2(name: &[u8]) -> Option<Meaning> {
         9 => format!("journal {number}"),
         _ => return None,
     };
+    let role = match (kind, number) {
+        (1, 2) => Role::Freeze,
+        (1, 3) => Role::Rename,
+        (2, _) => Role::Inode,
+        (3, _) => Role::ResourceGroup,
+        (6, _) => Role::Program,
+        (8, _) => Role::Quota,
+        _ => Role::Internal,
+    };
     Some(Meaning {
+        role,
+        generation: None,
         user: User::Gfs2(GlockId { kind, number }),
         text: format!("GFS2 {text}"),
         object: matches!(kind, 2 | 5 | 6).then_some(Object::Inode(number)),
@@ -105,7 +170,17 @@ fn ocfs2(name: &[u8]) -> Option<Meaning> {
         b'T' => other(&format!("refcount tree {block}")),
         _ => return None,
     };
+    let role = match name[0] {
+        b'M' | b'D' | b'W' => Role::Inode,
+        b'R' => Role::Rename,
+        b'Q' => Role::Quota,
+        b'F' => Role::Program,
+        _ => Role::Internal,
+    };
     Some(Meaning {
+        role,
+        // Only the lock of an inode's metadata has it.
+        generation: hex(&name[23..]).filter(|_| name[0] == b'M'),
         user: User::Ocfs2,
         text: format!("OCFS2 {text}"),
         object,
@@ -124,6 +199,8 @@ fn lvm(lockspace: &str, name: &[u8]) -> Option<Meaning> {
         _ => return None,
     };
     Some(Meaning {
+        role: Role::Program,
+        generation: None,
         user: User::Lvm,
         text,
         object,

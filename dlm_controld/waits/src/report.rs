@@ -144,7 +144,7 @@ impl Details {
 }
 
 /// Halves a quota until the answer fits or the quota is 0. `trim` returns the list of problems.
-fn fit<T: Serialize>(
+pub(crate) fn fit<T: Serialize>(
     mut answer: T,
     limit: usize,
     trim: impl Fn(&mut T, usize) -> &mut Vec<String>,

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use dlm_users::volume_group;
+
 use crate::sysfs::Sysfs;
 use crate::sysfs::printable;
 
@@ -55,7 +57,11 @@ pub(crate) fn find(sysfs: &Sysfs, lockspaces: &BTreeSet<String>) -> Vec<User> {
             let uuid = text("md/uuid");
             all.push(User::new(&uuid, "md", &uuid, &device));
         } else if device.starts_with("dm-") && text("dm/uuid").starts_with("LVM-") {
-            all.push(User::of_group(&group_of(&text("dm/name")), &device, true));
+            all.push(User::of_group(
+                &volume_group(&text("dm/name")),
+                &device,
+                true,
+            ));
         }
     }
     let devices = std::cell::LazyCell::new(|| ocfs2_devices(sysfs));
@@ -81,15 +87,6 @@ fn gfs2_tables(sysfs: &Sysfs) -> Vec<String> {
         .filter(|it| !it.split_once(':').is_some_and(is_copy))
         .cloned()
         .collect()
-}
-
-/// LVM joins the names of group and volume with a hyphen, and doubles the hyphens in them.
-fn group_of(name: &str) -> String {
-    name.replace("--", "/")
-        .split('-')
-        .next()
-        .unwrap_or_default()
-        .replace('/', "-")
 }
 
 /// OCFS2 names its lockspace after its UUID.

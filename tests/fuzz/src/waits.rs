@@ -5,8 +5,11 @@ use dlm_controld_core::Instant;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::deadlock::Detector;
 use dlm_controld_core::waits::exchange::Exchange;
+use dlm_controld_core::waits::exchange::ROUND_MS;
 use dlm_waits::Findings;
+use dlm_waits::file_locks::FileLock;
 use dlm_waits::gfs2;
+use dlm_waits::hot::Tally;
 use dlm_waits::report::Details;
 use dlm_waits::report::NodeReport;
 
@@ -18,7 +21,7 @@ pub fn run(data: &[u8]) {
     let (own, other, now, fx) = (NodeId(1), NodeId(2), Instant(0), &mut Vec::new());
     let mut exchange = Exchange::new(own, 0);
     exchange.handle_group(now, &[own, other], fx);
-    exchange.ask(now, &[other].into(), Vec::new(), fx);
+    exchange.ask(now, &[other].into(), Vec::new(), ROUND_MS, fx);
     for fragment in data.split(|byte| *byte == b'\n') {
         exchange.handle_message(now, other, fragment, fx);
     }
@@ -26,9 +29,13 @@ pub fn run(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let lines = || text.lines().map(str::to_owned);
     let _ = (
-        gfs2::flock_line(&text, (8, 1)),
+        FileLock::parse(&text),
         dlm_waits::names::decode("lvm_a", data),
     );
+    let mut tally = Tally::default();
+    tally.add_lockspace(7, "a", None);
+    text.lines().for_each(|line| _ = tally.count(line));
+    let _ = (tally.watch(), tally.anonymous_glocks(), tally.finish(0));
     let (mut report, mut details): (NodeReport, Details) =
         serde_json::from_slice(data).unwrap_or_default();
     let space = report.lockspaces.entry("a".into()).or_default();
@@ -48,6 +55,7 @@ pub fn run(data: &[u8]) {
     };
     let _ = findings.wanted();
     let report = findings.report();
+    let _ = dlm_waits::hang::cause(&report, "a", own, false);
     assert!(
         report
             .tree()

@@ -8,6 +8,7 @@
 
 mod blockers;
 mod control;
+mod hot;
 mod listing;
 mod lock;
 mod locks;
@@ -15,6 +16,7 @@ mod render;
 mod results;
 mod stock_config;
 mod trace;
+mod users;
 mod waiting;
 mod withdrawal;
 
@@ -37,7 +39,6 @@ use cluster_cli::schema;
 use cluster_cli::troubles;
 use cluster_rt::exit;
 use cluster_rt::stand_in;
-use dlm_controld_client::CALL_TIMEOUT;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
@@ -82,7 +83,7 @@ const GONE: &cluster_cli::Gone = &[
     version,
     arg_required_else_help = true,
     after_help = "Exit status: 0 success; 1 failure, no such lockspace, or usage error; 255 join \
-                  or leave failed. lock has its own."
+                  or leave failed. lock and users have their own."
 )]
 struct Options {
     #[command(flatten)]
@@ -111,12 +112,7 @@ struct Common {
 
 impl Common {
     fn ask(&self, request: &Request) -> anyhow::Result<Reply> {
-        let limit = self
-            .timeout
-            .unwrap_or(match matches!(request, Request::Blockers) {
-                true => dlm_controld_client::blockers::TIMEOUT,
-                false => CALL_TIMEOUT,
-            });
+        let limit = self.timeout.unwrap_or(request.timeout());
         Ok(dlm_controld_client::call_within(
             &self.socket,
             limit,
@@ -188,6 +184,14 @@ enum Command {
     /// Show who blocks whom in the whole cluster
     Blockers {
         /// Show only the waits in this lockspace, and those that they depend on
+        name: Option<String>,
+    },
+    /// Show the files and directories whose locks move between nodes and cost the most waiting
+    Hot,
+    /// Show who has each file system mounted, and who holds each volume and lock, on all nodes
+    #[command(after_help = "Exit status: 0 in use; 2 not in use; 1 failure, or a node is missing.")]
+    Users {
+        /// Show only this lockspace or volume group
         name: Option<String>,
     },
     /// Print the daemon's debug log
@@ -270,6 +274,7 @@ fn parse_mode(text: &str) -> Result<u32, String> {
 const SCHEMAS: &schema::Schemas = &[
     ("blockers", schema::of::<Blockers>),
     ("dump", schema::of::<Vec<String>>),
+    ("hot", schema::of::<dlm_controld_client::hot::Hot>),
     ("join", schema::of::<results::Joined>),
     ("leave", schema::of::<results::Left>),
     ("lockdebug", schema::of::<dlm_waits::debugfs::Lockspace>),
@@ -279,6 +284,7 @@ const SCHEMAS: &schema::Schemas = &[
     ("plocks", schema::of::<Vec<dlm_controld_client::Plock>>),
     ("status", schema::of::<results::NodeStatus>),
     ("trace", schema::of::<trace::tally::Report>),
+    ("users", schema::of::<dlm_controld_client::users::Users>),
 ];
 
 fn main() -> ExitCode {
@@ -312,6 +318,21 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             };
             blockers::print(out, *report, name.as_deref(), common.json)?;
         }
+        Command::Hot => {
+            let Reply::Hot(report) = common.ask(&Request::Hot)? else {
+                bail!(WRONG_REPLY)
+            };
+            match common.json {
+                true => json(out, &report)?,
+                false => hot::print(out, &report)?,
+            }
+        }
+        Command::Users { name } => {
+            let Reply::Users(report) = common.ask(&Request::Users)? else {
+                bail!(WRONG_REPLY)
+            };
+            return users::print(out, report, name.as_deref(), common.json);
+        }
         Command::Dump { .. } => dump(out, common, &Request::Dump)?,
         Command::LogPlock => dump(out, common, &Request::PlockLog)?,
         Command::Plocks { name } => plocks(out, common, name)?,
@@ -339,15 +360,13 @@ fn or_not_done(result: anyhow::Result<()>) -> u8 {
 }
 
 fn dump(out: &mut impl Write, common: &Common, request: &Request) -> anyhow::Result<()> {
-    match common.ask(request)? {
-        Reply::Dump(text) if common.json => {
-            let lines: Vec<&str> = text.lines().collect();
-            json(out, &lines)
-        }
-        Reply::Dump(text) => Ok(out.write_all(text.as_bytes())?),
-        Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
-            bail!(WRONG_REPLY)
-        }
+    let Reply::Dump(text) = common.ask(request)? else {
+        bail!(WRONG_REPLY)
+    };
+    if common.json {
+        json(out, &Vec::from_iter(text.lines()))
+    } else {
+        Ok(out.write_all(text.as_bytes())?)
     }
 }
 
@@ -358,12 +377,11 @@ fn plocks(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<(
             lockspace: name.to_owned(),
             skip: all.len(),
         };
-        let found = match common.ask(&request)? {
-            Reply::Plocks(Some(found)) => found,
-            Reply::Plocks(None) => return no_lockspace(name),
-            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Blockers(_) => {
-                bail!(WRONG_REPLY)
-            }
+        let Reply::Plocks(found) = common.ask(&request)? else {
+            bail!(WRONG_REPLY)
+        };
+        let Some(found) = found else {
+            return no_lockspace(name);
         };
         if !found.ready {
             bail!(
@@ -391,11 +409,8 @@ fn ls(
     name: Option<&str>,
     nodes: bool,
 ) -> anyhow::Result<()> {
-    let mut all = match common.ask(&Request::Lockspaces)? {
-        Reply::Lockspaces(all) => all,
-        Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
-            bail!(WRONG_REPLY)
-        }
+    let Reply::Lockspaces(mut all) = common.ask(&Request::Lockspaces)? else {
+        bail!(WRONG_REPLY)
     };
     all.retain(|lockspace: &Lockspace| name.is_none_or(|name| lockspace.name == name));
     if let Some(name) = name
@@ -421,9 +436,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
     let peers = peers();
     let status = match (common.ask(&Request::Status), steered_otherwise()) {
         (Ok(Reply::Status(status)), _) => status,
-        (Ok(Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_)), _) => {
-            bail!(WRONG_REPLY)
-        }
+        (Ok(_), _) => bail!(WRONG_REPLY),
         (Err(_), Some(module)) => return status_of_module(out, common, &module, &peers),
         (Err(error), None) => return Err(error),
     };

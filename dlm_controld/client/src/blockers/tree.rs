@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use cluster_rt::text::duration;
 use cluster_rt::text::one_line;
-use cmand_client::NodeId;
 use serde::Serialize;
 
 use super::Blockers;
 use super::Process;
-use super::Resource;
 use super::Summary;
 use super::Waiter;
+use super::node_name;
+use super::warnings;
 
 /// Longer chains are not indented further; each line still names its blockers.
 const DEPTH_LIMIT: usize = 12;
@@ -82,10 +82,8 @@ impl Blockers {
                 );
             }
         }
-        for node in &self.nodes {
-            for problem in &node.problems {
-                push(0, LineKind::Warning, &format!("{}: {problem}", node.name));
-            }
+        for warning in warnings(&self.nodes) {
+            push(0, LineKind::Warning, &warning);
         }
         for Summary {
             name,
@@ -136,7 +134,10 @@ impl Blockers {
                 .collect();
             if wait.blockers.is_empty() {
                 let text = match wait.resource.master {
-                    Some(node) => format!("no blocker reported by master {}:", self.name(node)),
+                    Some(node) => format!(
+                        "no blocker reported by master {}:",
+                        node_name(&self.nodes, node)
+                    ),
                     None => "blocker unknown:".to_owned(),
                 };
                 found.push((LineKind::Unknown, text));
@@ -158,7 +159,7 @@ impl Blockers {
             Some(granted) => format!("to convert {granted} to {}", wait.mode),
             None => format!("for {}", wait.mode),
         };
-        let (who, what) = (self.who(&wait.process), what(&wait.resource));
+        let (who, what) = (self.who(&wait.process), &wait.resource);
         let mut text = format!("{who} waits {age}{request} on {what} in {}", wait.lockspace);
         for blocker in &wait.blockers {
             let (who, mode) = (self.who(&blocker.process), &blocker.mode);
@@ -174,28 +175,6 @@ impl Blockers {
     }
 
     fn who(&self, process: &Process) -> String {
-        let node = self.name(process.node);
-        match (process.pid, &process.name) {
-            (Some(pid), Some(name)) => format!("{node} pid {pid} ({name})"),
-            (Some(pid), None) => format!("{node} pid {pid}"),
-            (None, _) => node,
-        }
-    }
-
-    fn name(&self, node: NodeId) -> String {
-        let found = self.nodes.iter().find(|one| one.node == node);
-        found.map_or_else(|| format!("node {node}"), |one| one.name.clone())
-    }
-}
-
-fn what(resource: &Resource) -> String {
-    let name = match (&resource.description, &resource.name_hex) {
-        (Some(description), _) => description.clone(),
-        (None, Some(hex)) => format!("0x{hex}"),
-        (None, None) => format!("\"{}\"", resource.name),
-    };
-    match &resource.path {
-        Some(path) => format!("{name} ({path})"),
-        None => name,
+        process.describe(&self.nodes)
     }
 }

@@ -29,7 +29,7 @@ pub const GROUP: &str = "dlm:waits";
 /// Largest question or answer in bytes. A larger one is not sent.
 pub const MESSAGE_LIMIT: usize = 32 * FRAGMENT;
 
-/// How long a round waits for answers.
+/// How long a round usually waits for answers, and a fragment for its turn.
 pub const ROUND_MS: u64 = 2500;
 
 const FRAGMENT: usize = cmand_view::groups::WAITS_WINDOW;
@@ -154,6 +154,7 @@ impl Exchange {
         now: Instant,
         nodes: &BTreeSet<NodeId>,
         question: Vec<u8>,
+        limit_ms: u64,
         fx: &mut Vec<Effect>,
     ) -> Round {
         let round = Round {
@@ -170,7 +171,7 @@ impl Exchange {
             self.enqueue(now, QUESTION, round, &question);
         }
         self.open
-            .insert(round, (Instant(now.0 + ROUND_MS), answers));
+            .insert(round, (Instant(now.0 + limit_ms), answers));
         fx.push(Effect::Question(round, question));
         self.advance(now, fx);
         round
@@ -321,7 +322,7 @@ mod tests {
     /// Node 0 asks, and the running nodes echo the question. Returns the result, if there is one.
     fn echo(running: &mut [Exchange], question: &[u8]) -> Option<Answers> {
         let mut fx = vec![Vec::new(); running.len()];
-        running[0].ask(NOW, &NODES.into(), question.to_vec(), &mut fx[0]);
+        running[0].ask(NOW, &NODES.into(), question.to_vec(), ROUND_MS, &mut fx[0]);
         for at in (0..running.len()).cycle().take(1000) {
             let sends = fx[at].iter().filter(|one| matches!(one, Effect::Send(_)));
             assert!(sends.count() <= 1, "one fragment in flight");

@@ -45,6 +45,7 @@ fn lockspaces() -> Vec<Lockspace> {
     let web = Lockspace {
         delegated_files: 2,
         plocks_full: false,
+        hang: None,
         name: "web".into(),
         id: 0x0a81_c2f3,
         flags: CREATED_FS,
@@ -60,6 +61,7 @@ fn lockspaces() -> Vec<Lockspace> {
     let joining = Lockspace {
         delegated_files: 0,
         plocks_full: false,
+        hang: None,
         name: "new".into(),
         id: 0x77,
         flags: 0,

@@ -163,7 +163,7 @@ pub(crate) async fn run(
         timelines: Timelines::new(setup.me, &setup.args.socket),
         peers,
         disk_check: DiskCheck::new(),
-        file_check: FileCheck::new(setup.me, &setup.args.config),
+        file_check: FileCheck::new(setup.me, setup.args),
         incidents: Incidents::default(),
         programs: Programs::new(setup.me, &setup.args.socket),
         supervisor: Supervisor::new(setup.keep_alives.take()),

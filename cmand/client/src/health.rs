@@ -121,6 +121,14 @@ pub enum Topic {
     Quorum,
     /// A changed setting that takes effect when a daemon restarts.
     Restart,
+    /// A file system that hangs.
+    Hang,
+    /// A file system of `/etc/fstab` that is not mounted.
+    Mount,
+    /// A mount option that endangers data.
+    MountOption,
+    /// A host name with which cmand could not start again.
+    HostName,
     /// A topic that this release does not know.
     #[serde(other)]
     Other,

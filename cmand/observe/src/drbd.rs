@@ -3,8 +3,10 @@
 
 use std::path::Path;
 
-use crate::file_systems::entries;
-use crate::file_systems::text;
+use dlm_users::files::entries;
+use dlm_users::files::name;
+use dlm_users::files::text;
+use dlm_users::volume_group;
 
 /// The most layers of device-mapper that are followed above a DRBD device.
 const LAYERS_MAX: u32 = 8;
@@ -23,19 +25,19 @@ pub(crate) fn unfenced_devices() -> Vec<String> {
 /// The DRBD devices that carry a cluster file system or a volume of a shared group.
 fn shared_devices(sys: &Path) -> Vec<String> {
     let devices = entries(&sys.join("class/block"));
-    let names = devices.iter().map(|device| file_name(device));
+    let names = devices.iter().map(|device| name(device));
     names
         .filter(|name| name.starts_with("drbd") && is_under_lockspace(sys, name, LAYERS_MAX))
         .collect()
 }
 
-fn is_under_lockspace(sys: &Path, name: &str, layers_left: u32) -> bool {
-    let device = sys.join("class/block").join(name);
+fn is_under_lockspace(sys: &Path, block: &str, layers_left: u32) -> bool {
+    let device = sys.join("class/block").join(block);
     let number = text(&device.join("dev"));
     let has_gfs2 = entries(&sys.join("fs/gfs2"))
         .iter()
         .any(|file_system| text(&file_system.join("id")) == number);
-    let has_ocfs2 = sys.join("fs/ocfs2").join(name).exists();
+    let has_ocfs2 = sys.join("fs/ocfs2").join(block).exists();
     if has_gfs2 || has_ocfs2 || is_shared_volume(sys, &text(&device.join("dm/name"))) {
         return true;
     }
@@ -43,25 +45,12 @@ fn is_under_lockspace(sys: &Path, name: &str, layers_left: u32) -> bool {
     layers_left > 0
         && holders
             .iter()
-            .any(|holder| is_under_lockspace(sys, &file_name(holder), layers_left - 1))
+            .any(|holder| is_under_lockspace(sys, &name(holder), layers_left - 1))
 }
 
-/// LVM names a volume `GROUP-VOLUME`, and doubles the hyphens in both parts.
 fn is_shared_volume(sys: &Path, mapper_name: &str) -> bool {
-    let lockspaces = entries(&sys.join("kernel/dlm"));
-    lockspaces.iter().any(|lockspace| {
-        let lockspace = file_name(lockspace);
-        let Some(group) = lockspace.strip_prefix("lvm_") else {
-            return false;
-        };
-        let volume = mapper_name.strip_prefix(&format!("{}-", group.replace('-', "--")));
-        volume.is_some_and(|volume| !volume.starts_with('-'))
-    })
-}
-
-fn file_name(path: &Path) -> String {
-    let name = path.file_name().unwrap_or_default();
-    name.to_string_lossy().into_owned()
+    let lockspace = format!("kernel/dlm/lvm_{}", volume_group(mapper_name));
+    sys.join(lockspace).exists()
 }
 
 #[cfg(test)]

@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The state of this node's cluster file systems, which no daemon knows, from sysfs and procfs.
 
-use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
+
+use dlm_users::files::entries;
+use dlm_users::files::name;
+use dlm_users::files::text;
+use dlm_users::gfs2_directories;
+use dlm_users::mounts;
+use dlm_users::mounts::Mount;
 
 /// The unit of a process's start time, `USER_HZ`.
 const TICKS_PER_S: u64 = 100;
@@ -20,6 +26,19 @@ pub struct FileSystems {
     pub recovering: Vec<String>,
     /// The mounts that have not completed, as far as the caller may see their processes.
     pub mounting: Vec<Mounting>,
+    /// The mount points of `/etc/fstab` that lack their cluster file system.
+    pub missing: Vec<PathBuf>,
+    /// The cluster file systems that are mounted, each once.
+    pub mounted: Vec<Mounted>,
+}
+
+/// A mount of a cluster file system.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mounted {
+    /// Its line of `mountinfo`.
+    pub mount: Mount,
+    /// The lock table of a GFS2 that has no lockspace.
+    pub unlocked_table: Option<String>,
 }
 
 /// A running mount command.
@@ -34,32 +53,52 @@ pub struct Mounting {
 impl FileSystems {
     /// Reads `sys` and `proc` under `root`. It touches no cluster file system, so it cannot hang.
     pub(crate) fn read(root: &Path) -> Self {
-        let gfs2 = entries(&root.join("sys/fs/gfs2"));
-        let (withdrawn, mut recovering): (Vec<_>, Vec<_>) =
-            gfs2.iter().partition(|dir| has_withdrawn(dir));
-        // GFS2 has no mount helper, and is in sysfs from the beginning of its mount.
-        let mounts = text(&root.join("proc/self/mountinfo"));
-        let is_mounted = |dir: &PathBuf| mounts.contains(&format!(" {} ", text(&dir.join("id"))));
-        recovering.retain(|it| is_mounted(it) && text(&it.join("lock_module/block")) == "1");
+        let mut found = Self::read_brief(root);
         let mut commands = Vec::new();
-        commands.extend((!gfs2.iter().all(is_mounted)).then_some("mount"));
-        commands.extend(root.join("sys/fs/ocfs2").exists().then_some("mount.ocfs2"));
-        Self {
-            withdrawn: withdrawn.into_iter().filter_map(|dir| table(dir)).collect(),
-            recovering: recovering
-                .into_iter()
-                .filter_map(|dir| table(dir))
-                .collect(),
-            mounting: processes(&root.join("proc"), &commands),
+        for (directory, device) in gfs2_directories(root) {
+            // GFS2 has no mount helper, and is in sysfs from the beginning of its mount.
+            if found.mounted.iter().all(|it| it.mount.device != device) {
+                commands.push("mount");
+            } else if !has_withdrawn(&directory)
+                && text(&directory.join("lock_module/block")) == "1"
+            {
+                found.recovering.push(name(&directory));
+            }
         }
+        commands.extend(root.join("sys/fs/ocfs2").exists().then_some("mount.ocfs2"));
+        found.mounting = processes(&root.join("proc"), &commands);
+        found
     }
 
-    /// Only the withdrawals, which need no search of the processes.
-    pub(crate) fn read_withdrawals(root: &Path) -> Self {
-        let mut gfs2 = entries(&root.join("sys/fs/gfs2"));
-        gfs2.retain(|dir| has_withdrawn(dir));
+    /// Only what the members share, which needs no search of the processes.
+    pub(crate) fn read_brief(root: &Path) -> Self {
+        let gfs2 = gfs2_directories(root);
+        let mut all = mounts::own(root);
+        let missing = mounts::missing(root, &all);
+        all.retain(Mount::is_shared);
+        all.sort_by_key(|mount| mount.device);
+        all.dedup_by_key(|mount| mount.device);
+        let mounted = |mount: Mount| {
+            let own = gfs2.iter().find(|(_, device)| *device == mount.device);
+            let is_unlocked = |table: &String| {
+                let lockspace = table.split_once(':').map_or("", |(_, name)| name);
+                mount.has("lockproto=lock_nolock")
+                    || !root
+                        .join("sys/kernel/dlm")
+                        .join(lockspace)
+                        .join("id")
+                        .exists()
+            };
+            Mounted {
+                unlocked_table: own.map(|(it, _)| name(it)).filter(is_unlocked),
+                mount,
+            }
+        };
+        let withdrawn = gfs2.iter().filter(|(it, _)| has_withdrawn(it));
         Self {
-            withdrawn: gfs2.iter().filter_map(|dir| table(dir)).collect(),
+            withdrawn: withdrawn.map(|(it, _)| name(it)).collect(),
+            missing,
+            mounted: all.into_iter().map(mounted).collect(),
             ..Self::default()
         }
     }
@@ -67,10 +106,6 @@ impl FileSystems {
 
 fn has_withdrawn(gfs2: &Path) -> bool {
     text(&gfs2.join("withdraw")) == "1"
-}
-
-fn table(gfs2: &Path) -> Option<String> {
-    Some(gfs2.file_name()?.to_str()?.to_owned())
 }
 
 /// The processes of root that have one of these names.
@@ -100,19 +135,10 @@ fn processes(proc: &Path, names: &[&str]) -> Vec<Mounting> {
     entries(proc).iter().filter_map(process).collect()
 }
 
-pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).collect()
-}
-
-/// The content of a file, which may have vanished.
-pub(crate) fn text(path: &Path) -> String {
-    let bytes = fs::read(path).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).trim().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -139,10 +165,11 @@ mod tests {
             let stat = "7 (mount) D 1 7 7 0 -1 4194560 90 0 0 0 1 2 0 0 20 0 1 0 41000 8 9\n";
             with(&format!("proc/{pid}/stat"), stat);
         }
-        assert_eq!(
-            with("sys/fs/gfs2/alpha:web/withdraw", "0\n"),
-            FileSystems::default()
-        );
+        let found = with("sys/fs/gfs2/alpha:web/withdraw", "0\n");
+        assert!(found.withdrawn.is_empty() && found.mounting.is_empty());
+        assert!(found.mounted[0].unlocked_table.is_some());
+        let found = with("sys/kernel/dlm/web/id", "7\n");
+        assert!(found.recovering.is_empty() && found.mounted[0].unlocked_table.is_none());
         let found = with("sys/fs/gfs2/alpha:web/lock_module/block", "1\n");
         assert_eq!(found.recovering, ["alpha:web"]);
         assert_eq!(

@@ -2,6 +2,7 @@
 //! The health checks, as a pure function of a [`Snapshot`].
 
 mod checks;
+mod file_systems;
 mod finding;
 mod remedies;
 mod sharing;
@@ -20,7 +21,6 @@ use self::remedies::Remedies;
 use self::sharing::of_topic;
 use crate::daemon::Cause;
 use crate::daemon::Unavailable;
-use crate::file_systems::FileSystems;
 use crate::snapshot::Cmand;
 use crate::snapshot::Fenced;
 use crate::snapshot::Snapshot;
@@ -39,9 +39,6 @@ const SILENCE_MEMORY_MS: u64 = 15 * 60 * 1000;
 
 /// How long a false fencing success is reported.
 const FALSE_SUCCESS_MEMORY_S: u64 = 24 * 60 * 60;
-
-/// A mount that takes longer is reported. Replaying large journals takes seconds.
-const MOUNT_OVERDUE_S: u64 = 30;
 
 /// Runs all checks, and returns the failures in the order of [`Check::ALL`].
 #[must_use]
@@ -94,7 +91,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     found.unfenceable(snapshot, health);
-    found.file_systems(&snapshot.file_systems);
+    found.file_systems(snapshot);
     for device in &snapshot.unfenced_drbd {
         let text = format!("{device} allows two primaries, but would not fence its peer");
         found.add(Check::DRBD_UNFENCED, text);
@@ -416,32 +413,6 @@ impl Findings<'_> {
                 let text = format!("device {name}: {}", device.failure);
                 self.add_about(Check::FENCE_DEVICE_FAILING, Subject::Device, name, text);
             }
-        }
-    }
-
-    fn file_systems(&mut self, all: &FileSystems) {
-        for table in &all.withdrawn {
-            self.add(Check::FS_WITHDRAWN, format!("GFS2 {table} has withdrawn"));
-        }
-        // GFS2 also waits while its lockspace does, and then that is the cause to report.
-        if self
-            .all
-            .iter()
-            .all(|it| it.check != Check::LOCKSPACE_BLOCKED)
-        {
-            for table in &all.recovering {
-                self.add(
-                    Check::FS_RECOVERING,
-                    format!("GFS2 {table} waits for journal recovery"),
-                );
-            }
-        }
-        for mount in all.mounting.iter().filter(|it| it.age_s >= MOUNT_OVERDUE_S) {
-            let text = format!(
-                "a mount (pid {}) has waited for {} s",
-                mount.pid, mount.age_s
-            );
-            self.add(Check::MOUNT_WAITING, text);
         }
     }
 

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use crate::file_systems::entries;
-use crate::file_systems::text;
+use dlm_users::files::entries;
+use dlm_users::files::text;
 
 /// The newest kernel, which a boot loader starts by default, if it lacks Conclave's module although
 /// the running one uses that.

@@ -4,6 +4,7 @@
 //! All text is free of control characters and bounded in length. It can still contain markup.
 
 mod sections;
+pub mod storage;
 mod text;
 
 use cmand_client::LinkState;
@@ -34,8 +35,8 @@ pub struct Overview {
     pub tiles: [Tile; 4],
     /// All configured nodes; empty if cmand does not answer.
     pub nodes: Vec<Node>,
-    /// Health, nodes, fencing, lockspaces, blockers and the timeline.
-    pub sections: [Section; 6],
+    /// Storage, health, nodes, fencing, lockspaces, blockers and the timeline.
+    pub sections: [Section; 7],
 }
 
 /// One headline.
@@ -93,6 +94,7 @@ impl Overview {
                 tile("Fencing", fencing(snapshot)),
             ],
             sections: [
+                sections::storage(snapshot),
                 sections::health(&findings),
                 sections::nodes(snapshot, rows.collect()),
                 sections::fencing(snapshot),

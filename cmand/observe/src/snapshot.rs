@@ -92,6 +92,8 @@ pub struct DlmControld {
     pub status: dlm_controld_client::Status,
     /// As in `dlm_tool ls`.
     pub lockspaces: Vec<dlm_controld_client::Lockspace>,
+    /// The lockspaces of all nodes; empty if they were not asked for.
+    pub storage: dlm_controld_client::users::Users,
 }
 
 impl Snapshot {
@@ -127,7 +129,8 @@ impl Snapshot {
         let session = |daemon| Session::new(daemon, socket, timeout);
         std::thread::scope(|scope| {
             let fenced = scope.spawn(|| fenced(&session(Daemon::Fenced), Detail::Full));
-            let dlm_controld = scope.spawn(|| dlm_controld(&session(Daemon::DlmControld)));
+            let dlm_controld =
+                scope.spawn(|| dlm_controld(&session(Daemon::DlmControld), Detail::Full));
             Self {
                 time_ms: cluster_rt::events::time_ms(),
                 setup: Setup::of_node(socket),
@@ -152,13 +155,13 @@ impl Snapshot {
             time_ms: cluster_rt::events::time_ms(),
             setup: Setup::of_node(socket),
             has_module: has_module(),
-            file_systems: FileSystems::read_withdrawals(Path::new("/")),
+            file_systems: FileSystems::read_brief(Path::new("/")),
             unfenced_drbd: Vec::new(),
             kernel_without_module: None,
             groupd: cmand_client::health::groupd_warnings(socket),
             cmand: cmand(&session(Daemon::Cmand), Detail::Brief),
             fenced: fenced(&session(Daemon::Fenced), Detail::Brief),
-            dlm_controld: dlm_controld(&session(Daemon::DlmControld)),
+            dlm_controld: dlm_controld(&session(Daemon::DlmControld), Detail::Brief),
         }
     }
 }
@@ -203,9 +206,18 @@ fn fenced(session: &Session, detail: Detail) -> Result<Fenced, Unavailable> {
     Ok(fenced)
 }
 
-fn dlm_controld(session: &Session) -> Result<DlmControld, Unavailable> {
-    Ok(DlmControld {
+fn dlm_controld(session: &Session, detail: Detail) -> Result<DlmControld, Unavailable> {
+    let mut dlm = DlmControld {
         status: *ask!(session, dlm_controld_client, Status)?,
         lockspaces: ask!(session, dlm_controld_client, Lockspaces)?,
-    })
+        storage: Default::default(),
+    };
+    // The answer depends on the other nodes, so its lack is no fault of this daemon.
+    if detail == Detail::Full
+        && let Ok(dlm_controld_client::Reply::Users(storage)) =
+            session.call(&dlm_controld_client::Request::Storage)
+    {
+        dlm.storage = storage;
+    }
+    Ok(dlm)
 }

@@ -15,6 +15,7 @@ use fence_device::Proof;
 use tokio::time::Instant;
 
 use super::file_thread::FileThread;
+use crate::args::Args;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -23,6 +24,8 @@ type Warnings = Vec<(Topic, String)>;
 pub(super) struct FileCheck {
     me: NodeId,
     path: PathBuf,
+    /// `/etc/hostname` at the start; `None` if an option has named the node.
+    stored_name: Option<String>,
     thread: FileThread<Warnings>,
     due: Instant,
     /// The last two results. A file differs for a moment during each change.
@@ -30,10 +33,11 @@ pub(super) struct FileCheck {
 }
 
 impl FileCheck {
-    pub(super) fn new(me: NodeId, path: &Path) -> Self {
+    pub(super) fn new(me: NodeId, args: &Args) -> Self {
         Self {
             me,
-            path: path.to_owned(),
+            path: args.config.clone(),
+            stored_name: args.node.is_none().then(stored_name),
             thread: FileThread::new(),
             due: Instant::now() + INTERVAL,
             results: Default::default(),
@@ -57,11 +61,13 @@ impl FileCheck {
             text.to_owned(),
             Fingerprint::of(key),
         );
-        let me = self.me;
+        let (me, stored_name) = (self.me, self.stored_name.clone());
         self.thread.run(move || {
             cluster_rt::realtime::leave();
             let mut all = check(&path, &active, &text, key);
             all.extend(failed_drill(&active, me).map(|it| (Topic::Drill, it)));
+            let renamed = stored_name.and_then(|before| wrong_name(&active, me, &before));
+            all.extend(renamed.map(|it| (Topic::HostName, it)));
             all
         });
     }
@@ -112,6 +118,32 @@ fn check(path: &Path, active: &Config, text: &str, key: Fingerprint) -> Warnings
         ));
     }
     all
+}
+
+/// The host name of the next boot.
+fn stored_name() -> String {
+    let text = std::fs::read_to_string("/etc/hostname").unwrap_or_default();
+    let mut lines = text.lines().map(str::trim);
+    let name = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+    name.unwrap_or_default().to_owned()
+}
+
+/// A stored name that has not changed has already led to this start, for example through DHCP.
+fn wrong_name(active: &Config, me: NodeId, stored_before: &str) -> Option<String> {
+    let is_me = |name| active.local_node(name).is_ok_and(|node| node.id == me.0);
+    let stored = stored_name();
+    let follows_name = !active.groupd.follows_corosync_conf;
+    let what = if !is_me(None) {
+        "the host name"
+    } else if follows_name && ![stored_before, ""].contains(&&*stored) && !is_me(Some(&stored)) {
+        "/etc/hostname"
+    } else {
+        return None;
+    };
+    let name = &active.node(me.0)?.name;
+    Some(format!(
+        "{what} is no longer {name}, so cmand could not start again"
+    ))
 }
 
 fn failed_drill(active: &Config, me: NodeId) -> Option<String> {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool status` and `node list`: whether the cluster is well, who is in it, and what to do.
+//! `cman_tool status` and `node list`: the storage, its health, the members, and what to do.
 //!
 //! Scripts for cman search the fields that follow for words such as `Quorum` and `Nodes`, so no
 //! label of the summary contains one.
@@ -52,6 +52,14 @@ pub(crate) fn summary(out: &mut impl Screen, snapshot: &Snapshot) -> io::Result<
     let Ok(cmand) = &snapshot.cmand else {
         return Ok(());
     };
+    let mut storage = Table::default();
+    for (place, row) in overview::storage::rows(snapshot).iter().enumerate() {
+        let label = if place == 0 { "Storage:" } else { "" };
+        let [point, what, nodes, wait] = std::array::from_fn(|at| &*row.cells[at]);
+        let wait = Cell::painted(colour(row.tone), wait);
+        storage.push([label.into(), point.into(), what.into(), nodes.into(), wait]);
+    }
+    storage.write(out)?;
     let findings = health::merged(&health::check(snapshot), snapshot.node_name());
     write!(out, "Health:   ")?;
     paint_severity(out, health::severity(&findings))?;
@@ -86,6 +94,14 @@ pub(crate) fn summary(out: &mut impl Screen, snapshot: &Snapshot) -> io::Result<
         writeln!(out, "`cman_tool health` shows all {count} problems.")?;
     }
     writeln!(out)
+}
+
+fn colour(tone: Tone) -> Colour {
+    match tone {
+        Tone::Good => Colour::Green,
+        Tone::Plain | Tone::Warn => Colour::Yellow,
+        Tone::Bad => Colour::Red,
+    }
 }
 
 fn name(node: &overview::Node) -> String {
@@ -154,15 +170,10 @@ pub(crate) fn node_table(out: &mut impl Screen, snapshot: &Snapshot) -> io::Resu
         "Addresses".into(),
     ]);
     for (node, details) in nodes.iter().zip(&cmand.nodes) {
-        let colour = match node.tone {
-            Tone::Good => Colour::Green,
-            Tone::Plain | Tone::Warn => Colour::Yellow,
-            Tone::Bad => Colour::Red,
-        };
         table.push([
             name(node).into(),
             Cell::right(node.id),
-            Cell::painted(colour, node.state),
+            Cell::painted(colour(node.tone), node.state),
             Cell::right(details.votes),
             render::addresses_of(details).join(" ").into(),
         ]);

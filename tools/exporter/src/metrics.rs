@@ -10,6 +10,7 @@ use cluster_observe::health::Check;
 use cluster_observe::monitor::Module;
 use cluster_observe::monitor::Observation;
 use cluster_observe::snapshot::Cmand;
+use cluster_observe::snapshot::DlmControld;
 use cluster_observe::snapshot::Fenced;
 use cmand_client::Link;
 use cmand_client::LinkState;
@@ -55,9 +56,25 @@ pub fn render(Observation { snapshot, module }: &Observation, totals: &Totals) -
         out.set(DLM_LOCKSPACE_MEMBERS, &[&it.name], members as u64);
         out.set(DLM_DELEGATED_FILES, &[&it.name], it.delegated_files as u64);
     }
+    snapshot
+        .dlm_controld
+        .iter()
+        .for_each(|it| shared_storage(&mut out, it));
     module.iter().for_each(|it| locks(&mut out, it));
     totals.report(&mut out, snapshot);
     out.into_text()
+}
+
+fn shared_storage(out: &mut Samples, dlm: &DlmControld) {
+    let all = dlm.storage.lockspaces.iter();
+    for usage in all.filter(|usage| usage.kind.is_storage()) {
+        let (name, kind): (_, &str) = (&usage.name, usage.kind.into());
+        let point = usage.mount_point(dlm.status.node).unwrap_or_default();
+        out.set(STORAGE_INFO, &[name, kind, point], true);
+        out.set(STORAGE_NODES, &[name], usage.members.len() as u64);
+        let oldest_ms = usage.longest_waiter().map_or(0, |it| it.oldest_wait_ms);
+        out.set_ms(STORAGE_OLDEST_WAIT_SECONDS, &[name], oldest_ms);
+    }
 }
 
 fn membership(out: &mut Samples, cmand: &Cmand) {

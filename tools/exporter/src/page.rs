@@ -20,7 +20,15 @@ pub(crate) const ICON: &str = include_str!("page/icon.svg");
 
 /// The script updates the elements of class `live`, by id.
 pub(crate) fn render(overview: &Overview) -> String {
-    let [health, nodes, fencing, lockspaces, blockers, timeline] = &overview.sections;
+    let [
+        storage,
+        health,
+        nodes,
+        fencing,
+        lockspaces,
+        blockers,
+        timeline,
+    ] = &overview.sections;
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -49,6 +57,7 @@ pub(crate) fn render(overview: &Overview) -> String {
                             }
                         }
                     }
+                    (card(storage, table(storage, plain)))
                     (card(health, table(health, remedy)))
                     (card(nodes, html! { (picture(&overview.nodes)) (table(nodes, list)) }))
                     div {

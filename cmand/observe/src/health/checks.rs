@@ -111,6 +111,10 @@ checks! {
         "restore quorum or complete the fencing; see `dlm_tool ls`";
     FS_WITHDRAWN: Critical, Error, [Withdrawal], [],
         "read the kernel log and repair the cause; then reboot the node";
+    FS_BLOCKED: Critical, Error, [Hang], [],
+        "run `dlm_tool blockers`";
+    MOUNT_OPTIONS: Critical, Error, [MountOption], [],
+        "remove that option, and unmount and mount the file system";
     STORAGE_UNPROTECTED: Critical, Error, [], [],
         "run `fence_tool storage status`; fencing would fail";
     STORAGE_STALLED: Critical, Error, [], [],
@@ -121,6 +125,10 @@ checks! {
         "enable persistent reservations on the target, or fence by power";
     STORAGE_DEGRADED: Warning, Error, [], [],
         "run `fence_tool storage status` and `multipath -ll`";
+    FS_NOT_MOUNTED: Warning, Minor, [Mount], [],
+        "mount it, or mark its line in /etc/fstab as noauto";
+    HOST_NAME: Warning, Error, [HostName], [],
+        "restore the host name with `hostnamectl hostname`";
     NEXT_KERNEL: Warning, Error, [], [],
         "run `dkms autoinstall -k RELEASE` before you reboot";
     MOUNT_WAITING: Warning, Error, [], [],

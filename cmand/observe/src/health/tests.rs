@@ -4,8 +4,14 @@
 use cmand_client::NodeId;
 use cmand_client::health::PeerWarning;
 use cmand_client::health::Silence;
+use dlm_controld_client::hang;
+use dlm_users::Device;
+use dlm_users::mounts::Mount;
 
+use super::file_systems::MOUNT_OVERDUE_S;
 use super::*;
+use crate::file_systems::FileSystems;
+use crate::file_systems::Mounted;
 use crate::file_systems::Mounting;
 use crate::snapshot::DlmControld;
 
@@ -158,6 +164,7 @@ fn a_lockspace_is_critical_only_while_it_cannot_recover() {
         ("POSIX_LOCK_LIMIT", Wait::None),
     ] {
         let mut dlm = DlmControld {
+            storage: Default::default(),
             status: fixture!("dlm_tool", "status.json"),
             lockspaces: fixture!("dlm_tool", "ls.json"),
         };
@@ -167,6 +174,61 @@ fn a_lockspace_is_critical_only_while_it_cannot_recover() {
         (dlm.lockspaces[0].wait, dlm.lockspaces[0].recovering) = (wait, false);
         fails(expected, |it| it.dlm_controld = Ok(dlm));
     }
+}
+
+#[test]
+fn a_mount_is_judged_by_its_options_and_its_lock_table() {
+    fails("FS_NOT_MOUNTED", |it| {
+        it.file_systems.missing.push("/srv".into())
+    });
+    let own = format!("{}:web", cmand(&mut healthy()).status.cluster);
+    for (expected, options, unlocked_table) in [
+        ("", "rw,acl", None),
+        ("MOUNT_OPTIONS", "rw,localflocks", None),
+        ("MOUNT_OPTIONS", "rw,nobarrier", None),
+        ("MOUNT_OPTIONS", "rw,localflocks", Some(own)),
+        ("", "ro,localflocks", Some("backup:web".to_owned())),
+    ] {
+        let mount = Mount {
+            id: 1,
+            device: Device(8, 0),
+            point: "/srv".into(),
+            kind: "gfs2".into(),
+            options: options.split(',').map(Into::into).collect(),
+        };
+        let mounted = Mounted {
+            mount,
+            unlocked_table,
+        };
+        fails(expected, |it| it.file_systems.mounted.push(mounted));
+    }
+}
+
+#[test]
+fn a_hang_is_shared_with_its_cause_unless_a_recovery_explains_it() {
+    let mut snapshot = healthy();
+    let mut dlm = DlmControld {
+        storage: Default::default(),
+        status: fixture!("dlm_tool", "status.json"),
+        lockspaces: fixture!("dlm_tool", "ls.json"),
+    };
+    dlm.status.version = env!("CARGO_PKG_VERSION").to_owned();
+    dlm.lockspaces.truncate(1);
+    let freezer = cmand(&mut snapshot).nodes[1].clone();
+    let lockspace = &mut dlm.lockspaces[0];
+    (lockspace.wait, lockspace.recovering) = (Wait::None, false);
+    lockspace.hang = Some(hang::Hang {
+        mount_point: Some("/srv".into()),
+        cause: hang::Cause::Frozen { node: freezer.node },
+    });
+    snapshot.dlm_controld = Ok(dlm);
+    let text = format!(
+        "/srv has hung for over 30 s: {} has frozen it",
+        freezer.name
+    );
+    assert_eq!(shared(&snapshot), [(Topic::Hang, text)]);
+    snapshot.dlm_controld.as_mut().unwrap().lockspaces[0].wait = Wait::Quorum;
+    assert_eq!(shared(&snapshot), []);
 }
 
 #[test]
@@ -224,6 +286,7 @@ fn what_is_critical_on_one_node_is_critical_on_the_others() {
         },
         |it| {
             let mut dlm = DlmControld {
+                storage: Default::default(),
                 status: fixture!("dlm_tool", "status.json"),
                 lockspaces: fixture!("dlm_tool", "ls.json"),
             };

@@ -77,6 +77,14 @@ fn section(title: &'static str, if_empty: &str, rows: Result<Vec<Row>, &Unavaila
     }
 }
 
+pub(super) fn storage(snapshot: &Snapshot) -> Section {
+    let rows = super::storage::rows(snapshot);
+    Section {
+        columns: &super::storage::COLUMNS,
+        ..section("Storage", "No cluster file system is mounted.", Ok(rows))
+    }
+}
+
 pub(super) fn health(findings: &[Finding]) -> Section {
     let rows = findings.iter().map(|finding| {
         let remedy = format!("→ {}", finding.remedy);

@@ -61,6 +61,9 @@ families! {
     LUN_READ_AGE_SECONDS: Gauge [lun] "The time since this node's last successful read.";
     LUN_REGISTERED: Gauge [lun] "Whether it has this node's reservation key.";
     LUN_RESERVED: Gauge [lun] "Whether it has a reservation.";
+    STORAGE_INFO: Gauge [lockspace kind mount_point] "A file system, volume group or array.";
+    STORAGE_NODES: Gauge [lockspace] "The nodes that report having it.";
+    STORAGE_OLDEST_WAIT_SECONDS: Gauge [lockspace] "The oldest wait for its own locks on any node.";
     DLM_LOCKSPACE_RUNNING: Gauge [lockspace] "0 while stopped or recovering.";
     DLM_LOCKSPACE_MEMBERS: Gauge [lockspace] "The members at its last start.";
     DLM_DELEGATED_FILES: Gauge [lockspace] "Files whose POSIX locks this node decides alone.";

@@ -127,7 +127,16 @@ const DEPARTURES: &[&str] = &[
     "kmod/lockcore/shard/keep",
     "kmod/lockcore/recovery/clean_leave",
 ];
-const WAITS: &[&str] = &["dlm_controld/waits", "dlm_controld/src/waits"];
+const WAITS: &[&str] = &[
+    "dlm_controld/users",
+    "dlm_controld/waits",
+    "dlm_controld/src/waits",
+];
+const STORAGE_VIEW: &[&str] = &[
+    "cmand/observe/src",
+    "tools/cman_tool/src/agent/obstacles",
+    "tools/cman_tool/src/mounts",
+];
 const MODULE: &[&str] = &["kmod"];
 const WIRE: &[&str] = &[
     "kmod/transport",
@@ -272,6 +281,7 @@ registry! {
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full 75 shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
     Full 150 storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
+    Full 75 storage_operations::TROUBLES guards WAITS, STORAGE_VIEW, &["tools/packaging/etc"];
     Full 100 read_ahead::SCENARIO guards MODULE;
     Full ALONE many_cpus::SCENARIO guards MODULE;
     Full 150 file_system::GFS2_POSIX guards &[

@@ -32,7 +32,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// More time than a boot or one of the scripts takes on a busy host.
 const LIMIT: Duration = Duration::from_secs(240);
 
-const UNITS: [(&str, &str); 2] = [
+const UNITS: [(&str, &str); 3] = [
+    (
+        "/usr/lib/systemd/system/dlm-mounts.service",
+        include_str!("../../../tools/packaging/etc/dlm-mounts.service"),
+    ),
     (
         "/usr/lib/systemd/system/shared-vg@.service",
         include_str!("../../../tools/packaging/etc/shared-vg@.service"),
@@ -115,7 +119,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     Ok(())
 }
 
-/// Installs what Conclave's package adds to LVM's units.
+/// Installs what Conclave's package adds to the units of LVM and of mounts.
 pub(super) async fn install_units(node: &Node) -> Result<()> {
     sh(node, "mkdir /usr/lib/systemd/system/lvmlocks.service.d").await?;
     for (path, text) in UNITS {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One script of storage administration on the stock stack and on Conclave, with two nodes under
 //! systemd and udev. Every operation must have the same exit status and output on both.
+//!
+//! A second script has the troubles that only Conclave reports or survives.
 
 use std::fs::File;
 use std::io::Write;
@@ -37,7 +39,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
+pub(super) const TROUBLES: Scenario = Scenario {
+    name: "storage-troubles",
+    about: "hung, slow, missing and busy file systems are reported, and cause no fencing",
+    run: |ctx| Box::pin(run_troubles(ctx)),
+    ..SCENARIO
+};
+
 const SCRIPT: &str = include_str!("storage_operations/script.txt");
+const TROUBLES_SCRIPT: &str = include_str!("storage_operations/troubles.txt");
 
 /// The timeout of an operation and of a shutdown. systemd would kill a hung unit only later.
 const LIMIT: Duration = Duration::from_secs(85);
@@ -62,6 +72,14 @@ struct Outcome {
     output: String,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Stock,
+    Conclave,
+    /// Conclave's daemons, with the in-tree module on n2.
+    Mixed,
+}
+
 /// Two nodes with one of the stacks.
 struct Pair {
     cluster: Arc<Cluster>,
@@ -75,15 +93,30 @@ async fn run(ctx: Ctx) -> Result<()> {
     // The unlocks of an unmount race with the leave. The in-tree module warns and drops one that
     // arrives after the master has recovered.
     ctx.watchdog().allow("at _receive_message+");
-    let (stock, ours) = tokio::try_join!(play(&ctx, "stock"), play(&ctx, "conclave"))?;
+    let (stock, ours) = tokio::try_join!(
+        ctx.timed("stock", play(&ctx, Side::Stock, SCRIPT)),
+        ctx.timed("conclave", play(&ctx, Side::Conclave, SCRIPT))
+    )?;
     let pairs = stock.iter().zip(&ours);
     let wrong = Vec::from_iter(pairs.filter(|(a, b)| a != b || !a.is_expected));
     ensure!(wrong.is_empty(), "stock, Conclave: {wrong:#?}");
     Ok(())
 }
 
-async fn play(ctx: &Ctx, name: &'static str) -> Result<Vec<Outcome>> {
-    let is_stock = name == "stock";
+async fn run_troubles(ctx: Ctx) -> Result<()> {
+    ctx.watchdog().allow("at _receive_message+");
+    let mut wrong = play(&ctx, Side::Mixed, TROUBLES_SCRIPT).await?;
+    wrong.retain(|outcome| !outcome.is_expected);
+    ensure!(wrong.is_empty(), "{wrong:#?}");
+    Ok(())
+}
+
+async fn play(ctx: &Ctx, side: Side, script: &'static str) -> Result<Vec<Outcome>> {
+    let is_stock = side == Side::Stock;
+    let module = |id| match (side, id) {
+        (Side::Mixed, 2) => Module::InTree,
+        _ => Module::Ours,
+    };
     let mut spec = ClusterSpec {
         memory_mib: 768,
         shared_disks_mib: vec![1024, 256],
@@ -95,21 +128,26 @@ async fn play(ctx: &Ctx, name: &'static str) -> Result<Vec<Outcome>> {
     }
     let cluster = ctx.boot(&spec).await?;
     let pair = Pair {
-        stack: Stack::new(&cluster, |_| Module::Ours).with_sections("[quorum]\ntwo_node = true\n"),
+        stack: Stack::new(&cluster, module).with_sections("[quorum]\ntwo_node = true\n"),
         log: File::create(cluster.dir().join("operations.log"))?,
         cluster,
         is_stock,
     };
-    ctx.timed(name, pair.play()).await
+    pair.play(script).await
 }
 
 impl Pair {
-    async fn play(&self) -> Result<Vec<Outcome>> {
+    async fn play(&self, script: &'static str) -> Result<Vec<Outcome>> {
         tokio::try_join!(self.boot(1, None), self.boot(2, None))?;
         let mut outcomes = Vec::new();
-        for line in SCRIPT.lines() {
+        for line in script.lines() {
             match line.split_once(' ') {
                 None if line == "power-cycle" => self.power_cycle().await?,
+                None if line == "start-sshd" => {
+                    for node in self.cluster.nodes() {
+                        walkthrough::start_sshd(&self.cluster, node).await?;
+                    }
+                }
                 None | Some(("#", _)) => {}
                 Some((prompt, command)) => {
                     let nodes = match prompt.trim_end_matches(['#', '!']) {

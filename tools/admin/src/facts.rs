@@ -45,6 +45,9 @@ pub struct Facts {
     pub answering: Vec<String>,
     /// The names of the kernel's lockspaces.
     pub lockspaces: Vec<String>,
+    /// The mount points of the cluster file systems in `/etc/fstab`.
+    #[serde(default)]
+    pub mount_points: Vec<String>,
     /// The number of queues and checkpoints, if groupd has the state of the group services.
     pub stores: Option<usize>,
     /// The installed units.

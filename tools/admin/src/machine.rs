@@ -2,14 +2,16 @@
 //! One node of a configuration, and what the machine of that name has reported.
 
 use anyhow::Result;
-use anyhow::ensure;
 use cluster_cli::Failure;
+use cluster_cli::one_line;
 use cluster_observe::health::Finding;
 use cmand_client::NodeId;
 
 use crate::Host;
+use crate::Session;
 use crate::facts::Facts;
 use crate::facts::Running;
+use crate::request::Request;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Machine {
@@ -64,18 +66,19 @@ impl Machine {
     }
 
     /// Fails if the node could not leave cleanly.
-    pub(crate) fn require_idle(&self) -> Result<()> {
-        let name = self.name();
-        let lockspaces = cluster_cli::one_line(&self.facts()?.lockspaces.join(", "));
-        ensure!(
-            lockspaces.is_empty(),
-            Failure::new(format!(
-                "{name} is in use: it has the lockspaces {lockspaces}"
-            ))
-            .next(format!(
-                "unmount the cluster file systems on {name}, and stop its other users of the DLM"
-            ))
-        );
+    pub(crate) fn require_idle(&self, session: Session<'_>) -> Result<()> {
+        let (name, lockspaces) = (self.name(), self.facts()?.lockspaces.join(", "));
+        if !lockspaces.is_empty() {
+            let asked: Result<Failure> = session.call(&self.host, &Request::Obstacles);
+            let mut failure = asked.unwrap_or_else(|_| {
+                Failure::new(format!("the lockspaces {lockspaces}"))
+                    .next("unmount the cluster file systems, and stop the other users of the DLM")
+            });
+            failure.cause = one_line(&format!("{name} is in use: it has {}", failure.cause));
+            let next = failure.next.take().filter(|next| !next.is_empty());
+            failure.next = next.map(|next| one_line(&format!("on {name}, {next}")));
+            return Err(failure.into());
+        }
         if let Some(awaited) = self.cmand().and_then(|cmand| cmand.awaited.as_ref()) {
             let cause =
                 format!("{name} cannot leave while the maintenance window waits for {awaited}");

@@ -41,6 +41,7 @@ fn the_requests_and_replies_of_the_last_release_are_read_whole() {
             Request::CheckStart { .. } | Request::TrySecrets { .. } => {
                 read_reply::<Vec<NodeProblem>>(reply);
             }
+            Request::Obstacles => read_reply::<cluster_cli::Failure>(reply),
             Request::Lock => read_reply::<bool>(reply),
             Request::Fence { .. } => read_reply::<String>(reply),
             Request::Probe { .. } | Request::TestDlmPort { .. } => {

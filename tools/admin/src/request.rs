@@ -31,6 +31,8 @@ pub fn join_limit_s(config: &Config) -> u64 {
 pub enum Request {
     /// Returns the machine's `Facts`.
     Inspect,
+    /// Returns a `Failure` that says what keeps the node's lockspaces in use.
+    Obstacles,
     /// Returns these files, and all in these directories. Missing ones are left out.
     Fetch(Vec<PathBuf>),
     /// Writes all files, or none if one fails [`File::admits`]. Keeps a copy of what it replaces.
@@ -103,6 +105,7 @@ impl Request {
         let activity = match self {
             Self::Units { verb, units } => return format!("{verb} {}", units.join(", ")),
             Self::Inspect
+            | Self::Obstacles
             | Self::Lock
             | Self::Listen { .. }
             | Self::Fetch(_)

@@ -8,6 +8,7 @@ mod fencing;
 pub(crate) mod files;
 mod interfaces;
 mod links;
+mod obstacles;
 mod secrets;
 mod units;
 mod volumes;
@@ -82,6 +83,7 @@ fn serve(options: &Options, held: &mut Option<Held>) -> Result<Value> {
     ensure!(nix::unistd::geteuid().is_root(), "run this command as root");
     Ok(match request {
         Request::Inspect => to_value(facts::gather(options)?),
+        Request::Obstacles => to_value(obstacles::find()),
         Request::Lock => {
             let lock = open_lock(COMMAND_LOCK.as_ref())?;
             if lock.try_lock().is_ok() {

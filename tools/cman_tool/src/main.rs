@@ -23,6 +23,7 @@ mod kill;
 mod links;
 mod maintenance;
 mod migrate;
+mod mounts;
 mod options;
 mod push;
 mod render;
@@ -126,10 +127,13 @@ enum Command {
     },
     /// Show the steps of the last node failure, with their durations
     Timeline,
-    /// Show a live view of nodes, health, fencing, lockspaces and blockers
+    /// Show a live view of storage, nodes, health, fencing, lockspaces and blockers
     Top,
     /// Run the hook programs for each new event; cman-hooks.service does this
     Hooks(hooks::Arguments),
+    /// Repeat late mounts or busy unmounts; dlm-mounts.service does this
+    #[command(hide = true)]
+    Mounts { phase: mounts::Phase },
     /// List the nodes in the format of cman, for scripts; people want `node list`
     Nodes {
         /// Add a line with addresses for each node
@@ -373,6 +377,7 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
         Command::Events { follow } => events::run(options, *follow, out),
         Command::Timeline => timeline::run(options),
         Command::Top => top::run(&options.socket, options.timeout, options.json),
+        Command::Mounts { phase } => mounts::run(*phase),
         Command::Hooks(arguments) => hooks::run(options, arguments),
         Command::Nodes {
             addresses,
@@ -451,6 +456,7 @@ mod tests {
         let silent = [
             "agent",
             "hooks",
+            "mounts",
             "leave",
             "top",
             "wait",

@@ -172,6 +172,7 @@ fi
 %{_unitdir}/dlm_controld.service
 %{_unitdir}/shared-vg@.service
 %{_unitdir}/dlm-lockspace@.service
+%{_unitdir}/dlm-mounts.service
 %{_unitdir}/lvmlocks.service.d
 %{_udevrulesdir}/51-conclave.rules
 %{_udevrulesdir}/90-conclave-volumes.rules

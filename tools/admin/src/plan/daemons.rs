@@ -67,6 +67,23 @@ impl<'a> Plan<'a> {
         self.send(what, machines, request);
     }
 
+    /// Mounts the cluster file systems of a node's `/etc/fstab`, which systemd may not have read.
+    pub(crate) fn mount(&mut self, machine: &Machine) {
+        let points = machine.facts().map_or(&[][..], |facts| &facts.mount_points);
+        if points.is_empty() {
+            return;
+        }
+        let what = format!("mount {} on {}", points.join(", "), machine.name());
+        let (session, host, points) = (self.session, machine.host.clone(), points.to_vec());
+        self.change(cluster_cli::one_line(&what), move || {
+            let run = |verb: &str, units| {
+                let verb = verb.to_owned();
+                session.call(&host, &Request::Units { verb, units })
+            };
+            run("daemon-reload", Vec::new()).and_then(|()| run("start", points))
+        });
+    }
+
     fn has_stopped(&self, machine: &Machine, daemon: Daemon) -> bool {
         let node = machine.id;
         self.stopped.contains(&Stopped { node, daemon })
@@ -173,7 +190,7 @@ impl<'a> Plan<'a> {
         });
         let (idle, busy): (Vec<_>, Vec<_>) = waiting
             .into_iter()
-            .partition(|machine| machine.require_idle().is_ok());
+            .partition(|machine| machine.require_idle(cluster.session).is_ok());
         if !busy.is_empty() {
             let session = self.session;
             let danger = Failure::new(format!(

@@ -88,7 +88,7 @@ pub fn run(session: Session<'_>, arguments: &Arguments) -> Result<Progress> {
 
     let mut plan = Plan::new(session);
     if is_joining {
-        new.require_idle()?;
+        new.require_idle(cluster.session)?;
         cluster.check_change_of_members(&[&new])?;
         plan.notes = describe(&after.config, after.node(&new));
         plan.stop(&[&new]);

@@ -45,7 +45,7 @@ pub fn run(session: Session<'_>, arguments: &Arguments) -> Result<Progress> {
     let mut targets = Vec::new();
     for machine in &cluster.machines {
         let Err(mut failure) = machine.facts() else {
-            machine.require_idle()?;
+            machine.require_idle(cluster.session)?;
             targets.push(machine);
             continue;
         };

@@ -218,7 +218,7 @@ fn check_complete(cluster: &Cluster<'_>) -> Result<()> {
 
 fn check_target(cluster: &Cluster<'_>, name: &str) -> Result<()> {
     let target = cluster.get(name)?;
-    target.require_idle()?;
+    target.require_idle(cluster.session)?;
     cluster.check_group_data(target)?;
     cluster.check_change_of_members(&[target])
 }

@@ -72,6 +72,7 @@ pub fn restart(session: Session<'_>, nodes: &[String]) -> Result<Progress> {
         }
         plan.stop(&[machine]);
         plan.start(cluster, &[machine]);
+        plan.mount(machine);
     }
     plan.apply()
 }
@@ -108,7 +109,7 @@ fn check_start(cluster: &Cluster<'_>, targets: &[&Machine]) -> Result<()> {
 /// Checks that these nodes can leave cleanly, and could come back with their files.
 fn check_stop(cluster: &Cluster<'_>, targets: &[&Machine]) -> Result<()> {
     for machine in targets {
-        machine.require_idle()?;
+        machine.require_idle(cluster.session)?;
     }
     let mut leaving = targets.to_vec();
     leaving.retain(|machine| machine.cmand().is_some());

@@ -66,7 +66,7 @@ pub fn run(session: Session<'_>, name: &str) -> Result<Progress> {
     }
     if is_member || machine.facts().is_ok() {
         cluster.check_group_data(machine)?;
-        machine.require_idle()?;
+        machine.require_idle(cluster.session)?;
         plan.stop_clients(&[machine]);
         if drops_votes {
             let what = format!("stop counting the vote of {name}");
@@ -137,7 +137,7 @@ fn clean_up(cluster: &Cluster<'_>, name: &str) -> Result<Progress> {
         reported: Some(facts),
         rejection: None,
     };
-    machine.require_idle()?;
+    machine.require_idle(cluster.session)?;
     plan.stop(&[&machine]);
     plan.disable(&[&machine]);
     plan.forget(&machine);

@@ -373,6 +373,7 @@ impl World {
         match request {
             Request::Lock if machine.cannot_lock => bail!("No space left on device"),
             Request::Lock | Request::Listen { .. } => {}
+            Request::Obstacles => return Ok(json!(cluster_cli::Failure::new("GFS2 web"))),
             Request::Inspect => return Ok(json!(self.facts(at))),
             Request::Fetch(paths) => {
                 let found = machine

@@ -54,6 +54,7 @@ pub(super) fn gather(options: &Options) -> Result<Facts> {
         cmand,
         answering: answering(options),
         lockspaces: lockspaces.map(|name| name.display().to_string()).collect(),
+        mount_points: crate::mounts::mount_points(),
         stores: crate::groups::count_stores(options),
         units: units::list(),
         state_error: state_error(),

@@ -38,7 +38,8 @@ const SHARED: [(&str, &str); 6] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 9] = [
+const SYSTEM: [(&str, &str); 10] = [
+    ("dlm-mounts.service", "systemd/system/dlm-mounts.service"),
     ("no-sleep.service", "systemd/system/fenced-no-sleep.service"),
     ("sleep.conf", "systemd/system/sleep.target.d/conclave.conf"),
     ("shared-vg@.service", "systemd/system/shared-vg@.service"),

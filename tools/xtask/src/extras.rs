@@ -17,10 +17,14 @@ use crate::released;
 use crate::series;
 use crate::setup;
 
+const LIBVIRT: &str =
+    "libvirt-daemon libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils";
+const SAMBA: &str = "samba ctdb smbclient";
+
 /// The names of the extras that a scenario needs.
 pub(crate) fn of(scenario: &str) -> Vec<String> {
     let names: &[&str] = match scenario {
-        "arm64" | "consumers" | "next-protocol" => &[scenario],
+        "arm64" | "consumers" | "next-protocol" | "samba" => &[scenario],
         "guide" | "linux-6.12" | "migration" | "migration-fenced" | "ocfs2-6.12" => &["deb"],
         "drbd" | "module-alone" | "pacemaker-two-node-stonith" => &["deb"],
         "debian-12" | "debian-13" => &["deb", "dist", scenario],
@@ -67,12 +71,13 @@ pub(crate) fn build(layout: &Layout, name: &str) -> Result<()> {
         "debian-12" => fresh::DEBIAN_12.install(layout),
         "debian-13" => fresh::DEBIAN_13.install(layout),
         "dist" => dist::build_for_tests(layout, prepared),
-        "libvirt" => payload::add_libvirt(layout, prepared),
+        "libvirt" => payload::add_packages(layout, prepared, name, LIBVIRT),
         "linux-6.1" | "linux-6.12" => {
             kmod::build_for_nodes(layout, prepared, Kind::X86)?;
             payload::build(layout, prepared, &payload::compile(layout)?)
         }
         "next-protocol" => payload::add_featured(layout, prepared),
+        "samba" => payload::add_packages(layout, prepared, name, SAMBA),
         released::NAME => payload::add(layout, prepared, &released::build(layout, prepared)?, name),
         _ => bail!("no extra {name:?}"),
     }

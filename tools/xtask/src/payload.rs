@@ -37,12 +37,11 @@ const PACK: &str = "cd /mnt; rm -f payload.part
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
     mv payload.part payload.erofs";
 
-/// Packs libvirt and QEMU into `$1`, with the packages that the node's root at `/mnt` lacks.
-const FETCH_LIBVIRT: &str = "[ ! $1/root.erofs -nt /mnt/var/lib/dpkg/status ] || exit 0
+/// Packs the packages `$2` into `$1`, with the dependencies that the node's root at `/mnt` lacks.
+const FETCH_PACKAGES: &str = "[ ! $1/root.erofs -nt /mnt/var/lib/dpkg/status ] || exit 0
     rm -rf $1; mkdir -p $1/partial; cd $1; apt-get -qq update
     apt-get -qq -o Dir::State::status=/mnt/var/lib/dpkg/status -o Dir::Cache::archives=$1 \
-        install --download-only --no-install-recommends \
-        libvirt-daemon libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils
+        install --download-only --no-install-recommends $2
     for package in *.deb; do dpkg-deb -x $package root; done
     rm -rf root/usr/share/doc root/usr/share/locale root/usr/share/man
     mkfs.erofs --quiet root.part root; rm -r root *.deb; mv root.part root.erofs";
@@ -120,18 +119,24 @@ pub(crate) fn add_featured(layout: &Layout, prepared: &Prepared) -> Result<()> {
     })
 }
 
-/// Adds Debian's libvirt and QEMU, which are too large for the image of every node.
-pub(crate) fn add_libvirt(layout: &Layout, prepared: &Prepared) -> Result<()> {
+/// Adds Debian packages that are too large for the image of every node, as `NAME/root.erofs`.
+pub(crate) fn add_packages(
+    layout: &Layout,
+    prepared: &Prepared,
+    name: &str,
+    packages: &str,
+) -> Result<()> {
     change(layout, prepared, |kernels, log| {
         let (place, root) = (
-            format!("{}/libvirt", inside::BUILD),
+            format!("{}/{name}", inside::BUILD),
             layout.image().join("root"),
         );
-        kernels.shell_with(&root, "downloading libvirt", FETCH_LIBVIRT, &[&place], log)?;
+        let what = format!("downloading {name}");
+        kernels.shell_with(&root, &what, FETCH_PACKAGES, &[&place, packages], log)?;
         collect(
             &kernels.in_root(&place),
-            &layout.payload().join("libvirt"),
-            &|name| name == "root.erofs",
+            &layout.payload().join(name),
+            &|file| file == "root.erofs",
         )
     })
 }

@@ -4,6 +4,7 @@
 mod administration;
 mod agents;
 mod back_pressure;
+mod backup;
 mod bench_module;
 mod blockers;
 mod boot;
@@ -78,6 +79,7 @@ mod reconfigure;
 mod registry;
 mod release;
 mod repairs;
+mod samba;
 mod sbd;
 mod self_reboot;
 mod shared_log;

@@ -224,6 +224,8 @@ registry! {
     Full 100 fence_scsi::SCENARIO guards FENCED, AGENTS;
     Full ALONE guest_images::SCSI guards FENCED, &["fenced/storage"];
     Long 150 kvm_hosts::SCENARIO guards &["docs/kvm.md", "fenced/storage"];
+    Long 150 samba::SCENARIO guards &["docs/samba.md"];
+    Long 150 backup::SCENARIO guards &["docs/gfs2.md"];
     Full 100 guest_images::NVME guards &["fenced/storage"];
     Full ALONE fence_race::SHORT guards CMAND, FENCED;
     Full 100 module_load::SCENARIO guards MODULE, &["qemu-test/programs/src/bin/dlm-steer"];

@@ -9,7 +9,7 @@
 //! Beside some of them another node unmounts and mounts: a lockspace changes in the middle of a
 //! failure.
 
-mod fsck;
+pub(super) mod fsck;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

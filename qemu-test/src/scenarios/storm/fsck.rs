@@ -14,7 +14,7 @@
 //! their resource groups. Any other finding is damage, such as a used block that is marked free.
 
 /// Whether the output of `fsck.gfs2 -n` has only those findings.
-pub(super) fn is_undamaged(output: &str) -> bool {
+pub(in crate::scenarios) fn is_undamaged(output: &str) -> bool {
     let mut leftovers = Leftovers::default();
     let is_explained = |line: &str| leftovers.add(line).is_some() || is_harmless(line);
     output.lines().map(str::trim).all(is_explained) && leftovers.is_consistent()

@@ -8,9 +8,11 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_rt::exit;
-use cluster_rt::notify::Manager;
-use cluster_rt::notify::State;
 use cluster_rt::stand_in;
+
+use crate::system::systemctl;
+
+const UNIT: &str = "dlm-mounts.service";
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub(crate) enum Phase {
@@ -21,15 +23,25 @@ pub(crate) enum Phase {
 /// Does nothing outside that phase, because the unit also starts and stops at other times.
 pub(crate) fn run(phase: Phase) -> Result<u8> {
     stand_in::refuse("the node's mounts")?;
-    let state = crate::system::systemctl(&["show", "--value", "--property=SystemState"])?;
-    // The boot cannot end before this.
-    Manager::of_this_process()?.tell(State::Ready);
-    match (phase, state.trim()) {
-        (Phase::Boot, "initializing" | "starting") => boot::mount_late(),
-        (Phase::Shutdown, "stopping") => shutdown::release()?,
-        (Phase::Boot | Phase::Shutdown, _) => {}
+    match phase {
+        Phase::Boot if began_during_boot()? => boot::mount_late(),
+        Phase::Shutdown if property("SystemState", &[])? == "stopping" => shutdown::release()?,
+        Phase::Boot | Phase::Shutdown => {}
     }
     Ok(exit::OK)
+}
+
+/// The start of this unit can be the last job of the boot.
+fn began_during_boot() -> Result<bool> {
+    let began_us: u64 = property("InactiveExitTimestampMonotonic", &[UNIT])?.parse()?;
+    let booted_us: u64 = property("FinishTimestampMonotonic", &[])?.parse()?;
+    Ok(booted_us == 0 || began_us <= booted_us)
+}
+
+/// A property of a unit, or without one of systemd.
+fn property(name: &str, unit: &[&str]) -> Result<String> {
+    let show = ["show", "--value", "--property", name];
+    Ok(systemctl(&[&show, unit].concat())?.trim().to_owned())
 }
 
 /// The cluster file systems of `/etc/fstab`, by the paths that systemd names their units after.

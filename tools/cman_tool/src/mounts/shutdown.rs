@@ -26,10 +26,9 @@ use nix::sys::signal::Signal;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
+use super::UNIT;
 use crate::system::output;
 use crate::system::systemctl;
-
-const OWN_UNIT: &str = "dlm-mounts.service";
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -80,7 +79,7 @@ fn has_other_jobs() -> bool {
     let jobs = systemctl(&["list-jobs", "--no-legend", "--full"]).unwrap_or_default();
     jobs.lines().any(|job| {
         let words = Vec::from_iter(job.split_whitespace());
-        matches!(words[..], [_, unit, _, "running"] if unit != OWN_UNIT)
+        matches!(words[..], [_, unit, _, "running"] if unit != UNIT)
     })
 }
 
@@ -110,7 +109,7 @@ fn is_essential(user: &User) -> bool {
         .as_ref()
         .and_then(|it| it.strip_suffix(".service"));
     let mut daemons = Daemon::ALL.into_iter().flat_map(Daemon::units);
-    user.pid == 1 || user.unit.as_deref() == Some(OWN_UNIT) || daemons.any(|it| Some(it) == unit)
+    user.pid == 1 || user.unit.as_deref() == Some(UNIT) || daemons.any(|it| Some(it) == unit)
 }
 
 fn end(user: &User, usage: &Use, terminated: &mut BTreeMap<u32, Instant>) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Collects one report from all nodes. Each function also returns the processor time that it cost
-//! them, if that limits how often anybody may ask.
+//! them, which limits how often an unprivileged user gets a new one.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -170,9 +170,11 @@ pub(super) async fn users(
         (true, limit) => Question::Users { limit },
         (false, _) => Question::Storage,
     };
-    let answers = survey.ask(peers, &question).await;
+    let answers: BTreeMap<_, dlm_waits::users::Answer> = survey.ask(peers, &question).await;
+    let costs = answers.values().map(|answer| answer.cost_ms);
+    let cost = Duration::from_millis(costs.fold(0, u64::saturating_add));
     let report = dlm_waits::users::report(names, &survey.missing, answers);
-    (report, Duration::ZERO)
+    (report, cost)
 }
 
 /// Has all nodes take a sample.

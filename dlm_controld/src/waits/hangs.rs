@@ -29,10 +29,13 @@ use super::watched::Observed;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a look is at least this multiple of its processor time, up to [`HANG`].
-const PAUSE_FACTOR: u32 = 100;
+const PAUSE_FACTOR: u32 = 50;
 
 /// The time for reading one lockspace of the in-tree module.
 const READ_LIMIT: Duration = Duration::from_secs(5);
+
+/// With the in-tree module, a wait of this age is followed until it ends.
+const LASTING_MS: u64 = 5000;
 
 /// How long the cause of a hang is reused.
 const CAUSE_REUSE: Duration = Duration::from_secs(60);
@@ -112,7 +115,13 @@ fn look(local: &Local, sleepers: &mut Sleepers) -> (States, Duration) {
             .get(&it.lockspace)
             .is_some_and(|it| it.stall.is_none())
     });
-    let may_wait = !local.is_in_tree || sleepers.has_lasting(root);
+    let has_waited = local
+        .observed
+        .borrow()
+        .oldest_ms
+        .values()
+        .any(|ms| *ms >= LASTING_MS);
+    let may_wait = !local.is_in_tree || sleepers.has_new(root, Instant::now()) || has_waited;
     let mounts = mounts::own(root);
     let state = |usage: &Use| State {
         mount_point: (usage.mounts(&mounts).next()).map(|it| it.point.display().to_string()),

@@ -87,8 +87,9 @@ fn trace(tally: &mut Tally) -> io::Result<bool> {
             programs.enable(GLOCK_USE, true)?;
             sleep(STEP);
             programs.enable(GLOCK_USE, false)?;
+            // This buffer is meant to overflow.
             let text = programs.read();
-            let events = text.lines().filter(|line| line.starts_with(' '));
+            let events = text.lines().filter(|line| !line.starts_with("CPU:"));
             events.for_each(|line| _ = tally.count(line));
         }
         for line in locks.read().lines() {
@@ -110,18 +111,13 @@ fn trace(tally: &mut Tally) -> io::Result<bool> {
 }
 
 fn add_paths(usage: &Use, rows: &mut [Row]) {
-    let inode = |row: &Row| {
-        let meaning = names::decode(&row.lockspace, &row.name)?;
-        Some(Inode {
-            number: meaning.object?.inode()?,
-            generation: meaning.generation,
-        })
-    };
-    // An inode can have several locks, of which only one tells its generation.
-    let mut inodes = Vec::from_iter(rows.iter().filter_map(inode));
-    inodes.sort_by_key(|inode| inode.generation.is_none());
-    let found = details::look_up(Path::new("/"), usage, &inodes);
+    let number = |row: &Row| names::decode(&row.lockspace, &row.name)?.object?.inode();
+    let inodes = rows.iter().filter_map(number).map(|number| Inode {
+        number,
+        generation: None,
+    });
+    let found = details::look_up(Path::new("/"), usage, &Vec::from_iter(inodes));
     for row in rows {
-        row.path = inode(row).and_then(|inode| found.get(&inode.number).cloned());
+        row.path = number(row).and_then(|number| found.get(&number).cloned());
     }
 }

@@ -172,7 +172,11 @@ fn answer(local: &Local, question: &Question) -> Vec<u8> {
             details.cost_ms = cpu_ms().saturating_sub(before_ms);
             details.encode(*limit)
         }
-        Question::Storage => users::storage(local).encode(MESSAGE_LIMIT),
+        Question::Storage => {
+            let mut answer = users::storage(local);
+            answer.cost_ms = cpu_ms().saturating_sub(before_ms);
+            answer.encode(MESSAGE_LIMIT)
+        }
         Question::Users { limit } => users::users(local, deadline).encode(*limit),
         Question::Hot => serde_json::to_vec(&hot::sample()).expect("an answer has no maps"),
     }

@@ -1,38 +1,45 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Tells cheaply whether any request of a file system may hang.
+//! Tells cheaply whether a request of a file system may have begun to hang.
 //!
 //! The in-tree module shows its waits only in a listing of all locks, which delays a busy node. But
-//! a request that hangs also has a thread that does not wake.
+//! a request that hangs also has a thread in an uninterruptible sleep that does not end.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::Duration;
+use std::time::Instant;
 
 use dlm_users::files::entries;
 use dlm_users::files::field;
 use dlm_users::files::text;
 
-/// Parts of the names of the kernel's functions that wait for a cluster lock.
-const WAITS: [&str; 3] = ["gfs2_glock", "ocfs2_cluster_lock", "ocfs2_wait_for_mask"];
+/// A shorter sleep is usual on a slow disk.
+const LONG_SLEEP: Duration = Duration::from_secs(10);
 
-/// The threads that waited at the last look, each with the number of its sleeps.
+/// The sleeps at the last look, by thread and count of its sleeps. Each has its beginning, until it
+/// is reported.
 #[derive(Default)]
-pub(super) struct Sleepers(BTreeSet<(PathBuf, String)>);
+pub(super) struct Sleepers(BTreeMap<(PathBuf, String), Option<Instant>>);
 
 impl Sleepers {
-    /// Whether a thread has waited for one lock since the last call.
-    pub(super) fn has_lasting(&mut self, root: &Path) -> bool {
-        let waiting = |thread: PathBuf| {
-            let function = text(&thread.join("wchan"));
-            WAITS.iter().find(|part| function.contains(**part))?;
+    /// Whether a sleep has become long since the last call. Some drivers' threads sleep like that
+    /// forever, so each is reported only once.
+    pub(super) fn has_new(&mut self, root: &Path, now: Instant) -> bool {
+        let sleep = |thread: PathBuf| {
             let status = text(&thread.join("status"));
-            let sleeps = field(&status, "voluntary_ctxt_switches:")?.to_owned();
-            Some((thread, sleeps))
+            field(&status, "State:").filter(|state| *state == "D")?;
+            let count = field(&status, "voluntary_ctxt_switches:")?.to_owned();
+            let key = (thread, count);
+            let since = self.0.get(&key).copied().unwrap_or(Some(now));
+            Some((key, since))
         };
         let processes = entries(&root.join("proc")).into_iter();
         let threads = processes.flat_map(|process| entries(&process.join("task")));
-        let before = std::mem::replace(&mut self.0, threads.filter_map(waiting).collect());
-        !self.0.is_disjoint(&before)
+        self.0 = threads.filter_map(sleep).collect();
+        let all = self.0.values_mut();
+        let long = all.filter_map(|since| since.take_if(|since| now - *since >= LONG_SLEEP));
+        long.count() > 0
     }
 }
 
@@ -41,22 +48,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_that_woke_in_between_does_not_count() {
+    fn one_long_uninterruptible_sleep_is_reported_once() {
         let root = tempfile::tempdir().unwrap();
         let thread = root.path().join("proc/7/task/8");
         std::fs::create_dir_all(&thread).unwrap();
-        let mut sleepers = Sleepers::default();
-        for (function, sleeps, expected) in [
-            ("pipe_read", 1, false),
-            ("pipe_read", 1, false),
-            ("gfs2_glock_wait", 2, false),
-            ("gfs2_glock_wait", 3, false),
-            ("gfs2_glock_wait", 3, true),
+        let (mut sleepers, mut now) = (Sleepers::default(), Instant::now());
+        for (state, count, expected) in [
+            ("S", 1, false),
+            ("S", 1, false),
+            ("D", 2, false),
+            ("D", 3, false),
+            ("D", 3, true),
+            ("D", 3, false),
         ] {
-            let status = format!("voluntary_ctxt_switches:\t{sleeps}\n");
+            let status = format!("State:\t{state} (x)\nvoluntary_ctxt_switches:\t{count}\n");
             std::fs::write(thread.join("status"), status).unwrap();
-            std::fs::write(thread.join("wchan"), function).unwrap();
-            assert_eq!(sleepers.has_lasting(root.path()), expected);
+            now += LONG_SLEEP;
+            assert_eq!(sleepers.has_new(root.path(), now), expected);
         }
     }
 }

@@ -8,6 +8,7 @@
 
 mod device;
 pub mod files;
+mod generation;
 #[expect(unsafe_code, reason = "no crate wraps open_by_handle_at(2)")]
 mod handle;
 pub mod mounts;

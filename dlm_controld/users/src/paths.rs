@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -24,20 +23,12 @@ use nix::libc;
 use crate::Device;
 use crate::files::field;
 use crate::files::text;
+use crate::generation;
 use crate::handle;
 use crate::mounts::Mount;
 
 /// The most look-ups that run or hang at one time.
 const THREADS_MAX: usize = 64;
-
-/// The size and alignment of a direct read. It is also GFS2's largest usual block size.
-const READ_BYTES: usize = 4096;
-
-/// From `include/uapi/linux/gfs2_ondisk.h`: where the superblock is, and the offsets of its block
-/// size and of an inode's generation.
-const SUPERBLOCK_AT: u64 = 64 << 10;
-const BLOCK_SIZE_AT: usize = 36;
-const FORMAL_NUMBER_AT: usize = 24;
 
 /// The types of the handles without a parent, in the file systems' `export.c`.
 const GFS2_HANDLE: i32 = 4;
@@ -50,7 +41,7 @@ static RUNNING: Mutex<BTreeSet<(Device, u64)>> = Mutex::new(BTreeSet::new());
 pub struct Inode {
     /// Its number, which is that of its block.
     pub number: u64,
-    /// Tells it from earlier inodes in that block. For GFS2, `None` has it read from the disk.
+    /// Tells it from earlier inodes in that block. `None` has it read from the disk.
     pub generation: Option<u64>,
 }
 
@@ -89,12 +80,12 @@ fn look_up(mount: &Mount, inode: Inode) -> Option<String> {
         return Some(format!("{}/", mount.point.display()));
     }
     let generation = inode.generation;
+    let generation = generation.or_else(|| generation::read(mount, inode.number))?;
     let (kind, bytes) = if mount.kind == "gfs2" {
-        let generation = generation.or_else(|| read_generation(mount.device, inode.number))?;
         let numbers = [generation, inode.number];
         (GFS2_HANDLE, numbers.map(u64::to_be_bytes).concat())
     } else {
-        let words = [inode.number >> 32, inode.number, generation?];
+        let words = [inode.number >> 32, inode.number, generation];
         let words = words.map(|word| (word as u32).to_le_bytes());
         (OCFS2_HANDLE, words.concat())
     };
@@ -107,26 +98,6 @@ fn look_up(mount: &Mount, inode: Inode) -> Option<String> {
     let path = std::fs::read_link(own_descriptor("fd", &file)).ok()?;
     let is_named = path.starts_with(&mount.point);
     is_named.then(|| format!("{}{suffix}", path.display()))
-}
-
-/// A lock has moved only after its inode was written, so the disk is current. The kernel rejects a
-/// wrong generation.
-fn read_generation(device: Device, block: u64) -> Option<u64> {
-    let mut options = File::options();
-    options.read(true).custom_flags(libc::O_DIRECT);
-    let disk = options.open(device.file(Path::new("/"))?).ok()?;
-    let block_size = u32::from_be_bytes(read(&disk, SUPERBLOCK_AT + BLOCK_SIZE_AT as u64)?);
-    let start = block.checked_mul(block_size.into())?;
-    read(&disk, start.checked_add(FORMAL_NUMBER_AT as u64)?).map(u64::from_be_bytes)
-}
-
-fn read<const N: usize>(disk: &File, offset: u64) -> Option<[u8; N]> {
-    let mut buffer = [0; 2 * READ_BYTES];
-    let start = buffer.as_ptr().align_offset(READ_BYTES);
-    let aligned = &mut buffer[start..][..READ_BYTES];
-    let within = offset % READ_BYTES as u64;
-    disk.read_exact_at(aligned, offset - within).ok()?;
-    aligned[within as usize..].first_chunk().copied()
 }
 
 /// Refers to a file without asking its file system for permission or attributes.

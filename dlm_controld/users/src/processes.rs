@@ -29,9 +29,10 @@ enum Used {
     Character(Device),
 }
 
-/// The mounts of all namespaces.
+/// The mounts of all processes.
 struct Tables {
-    by_namespace: BTreeMap<PathBuf, BTreeSet<Device>>,
+    /// By the id of a process's root mount, which no other namespace has.
+    by_root: BTreeMap<String, BTreeSet<Device>>,
     by_mount_id: BTreeMap<String, Device>,
     /// The devices that this process has mounted.
     own: BTreeSet<Device>,
@@ -109,20 +110,23 @@ impl Tables {
     fn read(processes: &[PathBuf], uses: &[Use]) -> Self {
         let own = mounts::own(Path::new("/"));
         let mut tables = Self {
-            by_namespace: BTreeMap::new(),
-            by_mount_id: BTreeMap::new(),
+            by_root: BTreeMap::new(),
+            by_mount_id: own
+                .iter()
+                .map(|it| (it.id.to_string(), it.device))
+                .collect(),
             own: own.iter().map(|mount| mount.device).collect(),
             has_detached: false,
         };
         for process in processes {
-            if let Ok(namespace) = fs::read_link(process.join("ns/mnt"))
-                && !tables.by_namespace.contains_key(&namespace)
+            if let Some(root) = mount_id(&process.join("root"))
+                && !tables.by_root.contains_key(&root)
             {
                 let mounts = mounts::of_process(process);
                 let ids = mounts.iter().map(|it| (it.id.to_string(), it.device));
                 tables.by_mount_id.extend(ids);
                 let devices = mounts.iter().map(|mount| mount.device).collect();
-                tables.by_namespace.insert(namespace, devices);
+                tables.by_root.insert(root, devices);
             }
         }
         let file_systems = uses.iter().filter(|it| it.kind.is_file_system());
@@ -139,32 +143,36 @@ impl Tables {
                 used.extend(device_file(&link));
             } else if target.has_root() {
                 let info = text(&process.join("fdinfo").join(name(&link)));
-                used.extend(self.file_system(&link, &info));
+                used.extend(self.file_system(&link, field(&info, "mnt_id:")));
             }
         }
         for link in ["cwd", "root"].map(|name| process.join(name)) {
-            let info = open_path(&link).map(|file| descriptor_info(&file));
-            used.extend(self.file_system(&link, &info.unwrap_or_default()));
+            used.extend(self.file_system(&link, mount_id(&link).as_deref()));
         }
         let maps = text(&process.join("maps"));
         let mapped = maps.lines().filter_map(|line| line.split(' ').nth(3));
         used.extend(mapped.filter_map(Device::parse_hex).map(Used::Block));
-        let namespace = fs::read_link(process.join("ns/mnt")).unwrap_or_default();
-        if let Some(mounted) = self.by_namespace.get(&namespace) {
+        let root = mount_id(&process.join("root"));
+        if let Some(mounted) = root.and_then(|root| self.by_root.get(&root)) {
             used.extend(mounted.difference(&self.own).copied().map(Used::Block));
         }
         used
     }
 
-    /// The file system behind a link in a process's directory, which has this `fdinfo`.
-    fn file_system(&self, link: &Path, info: &str) -> Option<Used> {
-        let device = match self.by_mount_id.get(field(info, "mnt_id:")?) {
+    /// The file system behind a link in a process's directory.
+    fn file_system(&self, link: &Path, mount_id: Option<&str>) -> Option<Used> {
+        let device = match self.by_mount_id.get(mount_id?) {
             Some(device) => *device,
             None if self.has_detached => Device::of_stat(fs::metadata(link).ok()?.dev()),
             None => return None,
         };
         Some(Used::Block(device))
     }
+}
+
+fn mount_id(link: &Path) -> Option<String> {
+    let info = descriptor_info(&open_path(link).ok()?);
+    field(&info, "mnt_id:").map(str::to_owned)
 }
 
 fn device_file(link: &Path) -> Option<Used> {

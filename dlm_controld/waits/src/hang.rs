@@ -20,7 +20,8 @@ pub fn cause(report: &Blockers, lockspace: &str, own: NodeId, is_frozen: bool) -
     let mut freezers = freeze.flat_map(|wait| &wait.blockers);
     let freezer = freezers.find(|it| !it.queued && it.mode == "EX");
     let freezer = freezer.map(|it| it.process.node);
-    if let Some(node) = freezer.or(is_frozen.then_some(own)) {
+    let is_complete = report.nodes.iter().all(|node| node.problems.is_empty());
+    if let Some(node) = freezer.or((is_frozen && is_complete).then_some(own)) {
         return Cause::Frozen { node };
     }
     let mut next = waits().find(|it| it.process.node == own && role(it) != Role::Program);

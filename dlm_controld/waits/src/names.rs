@@ -58,8 +58,6 @@ pub struct Meaning {
     pub text: String,
     /// What the lock protects.
     pub object: Option<Object>,
-    /// The generation of that inode, if the name has it.
-    pub generation: Option<u64>,
     /// What the lock is for.
     pub role: Role,
 }
@@ -137,7 +135,6 @@ fn gfs2(name: &[u8]) -> Option<Meaning> {
     };
     Some(Meaning {
         role,
-        generation: None,
         user: User::Gfs2(GlockId { kind, number }),
         text: format!("GFS2 {text}"),
         object: matches!(kind, 2 | 5 | 6).then_some(Object::Inode(number)),
@@ -179,8 +176,6 @@ fn ocfs2(name: &[u8]) -> Option<Meaning> {
     };
     Some(Meaning {
         role,
-        // Only the lock of an inode's metadata has it.
-        generation: hex(&name[23..]).filter(|_| name[0] == b'M'),
         user: User::Ocfs2,
         text: format!("OCFS2 {text}"),
         object,
@@ -200,7 +195,6 @@ fn lvm(lockspace: &str, name: &[u8]) -> Option<Meaning> {
     };
     Some(Meaning {
         role: Role::Program,
-        generation: None,
         user: User::Lvm,
         text,
         object,

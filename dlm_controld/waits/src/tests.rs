@@ -4,6 +4,7 @@
 use dlm_controld_client::Wait;
 use dlm_controld_client::blockers::Blockers;
 use dlm_controld_client::blockers::LineKind;
+use dlm_controld_client::hang::Cause;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::waits::PosixLock;
 use dlm_controld_core::waits::PosixWait;
@@ -86,6 +87,29 @@ fn lines(report: &Blockers) -> Vec<String> {
         .into_iter()
         .map(|line| " ".repeat(line.depth) + &line.text)
         .collect()
+}
+
+#[test]
+fn a_hang_is_blamed_on_a_freeze_or_a_holder_but_not_on_a_flock() {
+    let cause = |cluster: &Cluster, is_frozen| {
+        crate::hang::cause(&cluster.findings.report(), "web", NodeId(1), is_frozen)
+    };
+    let waits_for = |node| [(node, 0, EX, IV), (1, 10, NL, PR)];
+    let mut cluster = Cluster::new();
+    cluster.add(b"       6              2a", 1, &waits_for(2));
+    assert_eq!(cause(&cluster, false), Cause::Unknown);
+    assert_eq!(cause(&cluster, true), Cause::Frozen { node: NodeId(1) });
+    cluster.findings.missing.insert(NodeId(3), "did not answer");
+    assert_eq!(cause(&cluster, true), Cause::Unknown);
+    cluster.add(b"       2              2b", 2, &waits_for(3));
+    let held = Cause::Held {
+        resource: "GFS2 inode 43".into(),
+        node: NodeId(3),
+        pid: None,
+    };
+    assert_eq!(cause(&cluster, false), held);
+    cluster.add(b"       1               2", 3, &waits_for(2));
+    assert_eq!(cause(&cluster, true), Cause::Frozen { node: NodeId(2) });
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub struct Answer {
     pub lockspaces: BTreeMap<String, (Kind, Member)>,
     /// What it could not read.
     pub problems: Vec<String>,
+    /// The processor time that reading took, in milliseconds.
+    pub cost_ms: u64,
 }
 
 impl Answer {

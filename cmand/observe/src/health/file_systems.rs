@@ -85,8 +85,9 @@ impl Findings<'_> {
     fn options(&mut self, mounted: &Mounted, cluster: &str) {
         let (mount, table) = (&mounted.mount, mounted.unlocked_table.as_ref());
         let mut hazards = Vec::from_iter(HAZARDS.iter().filter(|it| mount.has(it.0)).copied());
-        // Under another cluster's name or none, it is a snapshot or a local file system.
-        let is_of_cluster = |table: &String| table.starts_with(&format!("{cluster}:"));
+        // With another lock table, it is a snapshot or a local file system.
+        let is_renamed = mount.options.iter().any(|it| it.starts_with("locktable="));
+        let is_of_cluster = |it: &String| it.starts_with(&format!("{cluster}:")) && !is_renamed;
         if table.is_some() {
             let hazard = ("lock_nolock", "it ignores the other nodes");
             hazards = Vec::from_iter(table.is_some_and(is_of_cluster).then_some(hazard));

@@ -176,6 +176,38 @@ fn a_lockspace_is_critical_only_while_it_cannot_recover() {
     }
 }
 
+fn mounted(options: &str, unlocked_table: Option<String>) -> Mounted {
+    let mount = Mount {
+        id: 1,
+        device: Device(8, 0),
+        point: "/srv".into(),
+        kind: "gfs2".into(),
+        options: options.split(',').map(Into::into).collect(),
+    };
+    Mounted {
+        mount,
+        unlocked_table,
+    }
+}
+
+/// The second node has frozen a file system.
+fn freeze(snapshot: &mut Snapshot) {
+    let mut dlm = DlmControld {
+        storage: Default::default(),
+        status: fixture!("dlm_tool", "status.json"),
+        lockspaces: fixture!("dlm_tool", "ls.json"),
+    };
+    dlm.status.version = env!("CARGO_PKG_VERSION").to_owned();
+    dlm.lockspaces.truncate(1);
+    let (lockspace, node) = (&mut dlm.lockspaces[0], cmand(snapshot).nodes[1].node);
+    (lockspace.wait, lockspace.recovering) = (Wait::None, false);
+    lockspace.hang = Some(hang::Hang {
+        mount_point: Some("/srv".into()),
+        cause: hang::Cause::Frozen { node },
+    });
+    snapshot.dlm_controld = Ok(dlm);
+}
+
 #[test]
 fn a_mount_is_judged_by_its_options_and_its_lock_table() {
     fails("FS_NOT_MOUNTED", |it| {
@@ -186,20 +218,11 @@ fn a_mount_is_judged_by_its_options_and_its_lock_table() {
         ("", "rw,acl", None),
         ("MOUNT_OPTIONS", "rw,localflocks", None),
         ("MOUNT_OPTIONS", "rw,nobarrier", None),
-        ("MOUNT_OPTIONS", "rw,localflocks", Some(own)),
+        ("MOUNT_OPTIONS", "rw,localflocks", Some(own.clone())),
+        ("", "ro,localflocks,locktable=x", Some(own)),
         ("", "ro,localflocks", Some("backup:web".to_owned())),
     ] {
-        let mount = Mount {
-            id: 1,
-            device: Device(8, 0),
-            point: "/srv".into(),
-            kind: "gfs2".into(),
-            options: options.split(',').map(Into::into).collect(),
-        };
-        let mounted = Mounted {
-            mount,
-            unlocked_table,
-        };
+        let mounted = mounted(options, unlocked_table);
         fails(expected, |it| it.file_systems.mounted.push(mounted));
     }
 }
@@ -207,21 +230,8 @@ fn a_mount_is_judged_by_its_options_and_its_lock_table() {
 #[test]
 fn a_hang_is_shared_with_its_cause_unless_a_recovery_explains_it() {
     let mut snapshot = healthy();
-    let mut dlm = DlmControld {
-        storage: Default::default(),
-        status: fixture!("dlm_tool", "status.json"),
-        lockspaces: fixture!("dlm_tool", "ls.json"),
-    };
-    dlm.status.version = env!("CARGO_PKG_VERSION").to_owned();
-    dlm.lockspaces.truncate(1);
+    freeze(&mut snapshot);
     let freezer = cmand(&mut snapshot).nodes[1].clone();
-    let lockspace = &mut dlm.lockspaces[0];
-    (lockspace.wait, lockspace.recovering) = (Wait::None, false);
-    lockspace.hang = Some(hang::Hang {
-        mount_point: Some("/srv".into()),
-        cause: hang::Cause::Frozen { node: freezer.node },
-    });
-    snapshot.dlm_controld = Ok(dlm);
     let text = format!(
         "/srv has hung for over 30 s: {} has frozen it",
         freezer.name
@@ -275,7 +285,9 @@ const NOT_SHARED: [Check; 7] = [
 
 #[test]
 fn what_is_critical_on_one_node_is_critical_on_the_others() {
-    let faults: [fn(&mut Snapshot); 7] = [
+    let faults: [fn(&mut Snapshot); 9] = [
+        freeze,
+        |it| it.file_systems.mounted.push(mounted("localflocks", None)),
         |it| it.dlm_controld = absent(Cause::Down),
         |it| it.dlm_controld = absent(Cause::Hung),
         |it| it.groupd.push(("INQUORATE".into(), String::new())),

@@ -94,7 +94,7 @@ impl Overview {
                 tile("Fencing", fencing(snapshot)),
             ],
             sections: [
-                sections::storage(snapshot),
+                storage::table(snapshot),
                 sections::health(&findings),
                 sections::nodes(snapshot, rows.collect()),
                 sections::fencing(snapshot),

@@ -14,7 +14,6 @@ use dlm_controld_client::hang::Hang;
 use dlm_users::Use;
 use dlm_users::files::text;
 use dlm_users::mounts;
-use dlm_waits::names::is_internal;
 use nix::time::ClockId;
 use tokio::task::spawn_blocking;
 
@@ -30,9 +29,6 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a look is at least this multiple of its processor time, up to [`HANG`].
 const PAUSE_FACTOR: u32 = 50;
-
-/// The time for reading one lockspace of the in-tree module.
-const READ_LIMIT: Duration = Duration::from_secs(5);
 
 /// With the in-tree module, a wait of this age is followed until it ends.
 const LASTING_MS: u64 = 5000;
@@ -125,7 +121,11 @@ fn look(local: &Local, sleepers: &mut Sleepers) -> (States, Duration) {
     let mounts = mounts::own(root);
     let state = |usage: &Use| State {
         mount_point: (usage.mounts(&mounts).next()).map(|it| it.point.display().to_string()),
-        oldest_ms: if may_wait { oldest_ms(local, usage) } else { 0 },
+        oldest_ms: if may_wait {
+            local.oldest_ms(&usage.lockspace)
+        } else {
+            0
+        },
         is_frozen: usage.is_frozen(root),
         suspended: usage.devices.iter().find_map(|device| {
             let mapper = device.directory(root).join("dm");
@@ -134,19 +134,4 @@ fn look(local: &Local, sleepers: &mut Sleepers) -> (States, Duration) {
     };
     let states = uses.iter().map(|it| (it.lockspace.clone(), state(it)));
     (states.collect(), cpu().saturating_sub(before))
-}
-
-/// The age of this node's oldest request for one of a file system's own locks.
-pub(super) fn oldest_ms(local: &Local, usage: &Use) -> u64 {
-    let mut resources = Vec::new();
-    // A read that was cut short has found some waits, and `blockers` says why.
-    let _ = local.contended(
-        &usage.lockspace,
-        Instant::now() + READ_LIMIT,
-        &mut resources,
-    );
-    resources.retain(|resource| is_internal(&usage.lockspace, &resource.name));
-    let locks = resources.iter().flat_map(|resource| &resource.locks);
-    let own = locks.filter(|lock| lock.node == local.node);
-    own.filter_map(|lock| lock.age_ms).max().unwrap_or(0)
 }

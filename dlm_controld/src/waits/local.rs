@@ -16,6 +16,7 @@ use dlm_controld_client::Wait;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::waits::Resource;
 use dlm_controld_core::waits::resources;
+use dlm_waits::names::is_internal;
 use dlm_waits::report::NodeReport;
 use dlm_waits::report::Space;
 use dlm_waits::report::WAIT_LIMIT;
@@ -34,6 +35,9 @@ use crate::settings::Sockets;
 
 /// How long a local daemon may take to answer.
 const CALL_LIMIT: Duration = Duration::from_secs(1);
+
+/// The time for finding the oldest wait with the in-tree module.
+const READ_LIMIT: Duration = Duration::from_secs(5);
 
 /// The sources on this node.
 pub(crate) struct Local {
@@ -96,7 +100,18 @@ impl Local {
         report
     }
 
-    pub(super) fn contended(
+    /// The age of this node's oldest request for one of a file system's own locks.
+    pub(super) fn oldest_ms(&self, lockspace: &str) -> u64 {
+        let mut resources = Vec::new();
+        // A read that was cut short has found some waits, and `blockers` says why.
+        let _ = self.contended(lockspace, Instant::now() + READ_LIMIT, &mut resources);
+        resources.retain(|resource| is_internal(lockspace, &resource.name));
+        let locks = resources.iter().flat_map(|resource| &resource.locks);
+        let own = locks.filter(|lock| lock.node == self.node);
+        own.filter_map(|lock| lock.age_ms).max().unwrap_or(0)
+    }
+
+    fn contended(
         &self,
         lockspace: &str,
         deadline: Instant,

@@ -25,7 +25,6 @@ use dlm_waits::users::Answer;
 use super::details;
 use super::files::Lines;
 use super::files::share;
-use super::hangs;
 use super::local::Local;
 
 /// A granted lock, before its process and path are known.
@@ -104,7 +103,7 @@ fn oldest_ms(local: &Local, usage: &Use) -> u64 {
         let observed = local.observed.borrow();
         observed.oldest_ms.get(&usage.lockspace).map_or(0, |ms| *ms)
     } else if usage.kind.is_file_system() {
-        hangs::oldest_ms(local, usage)
+        local.oldest_ms(&usage.lockspace)
     } else {
         0
     }

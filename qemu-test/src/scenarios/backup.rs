@@ -8,6 +8,7 @@ use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
 
+use super::init::mount_as_in_guide;
 use super::installed;
 use super::installed::check_resets;
 use super::installed::expect;
@@ -55,8 +56,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     spec.shared_disks_mib = vec![DISK_MIB; 2];
     let cluster = installed::boot_as(&ctx, &spec).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
-    ctx.timed("guide", installed::mount_as_in_guide(&cluster))
-        .await?;
+    ctx.timed("guide", mount_as_in_guide(&cluster)).await?;
     let copy = format!("dd if={DISK} of={COPY} bs=4M iflag=direct oflag=direct conv=fsync");
     install_snapshot(n1, &copy).await?;
 

@@ -9,6 +9,7 @@ use super::installed;
 use super::installed::HEALTH;
 use super::installed::check_resets;
 use super::installed::expect;
+use super::walkthrough;
 use super::walkthrough::sh;
 use super::walkthrough::until;
 use crate::cluster::Cluster;
@@ -112,6 +113,22 @@ async fn interrupt(node: &Node, command: &str, step: &str) -> Result<()> {
          grep -q '{step}' /run/seen; kill -INT -$!; ! wait $!"
     );
     sh(node, &script).await.map(drop)
+}
+
+/// Leaves three nodes as `docs/guide.md` does: a cluster, with a GFS2 on `/srv/shared` in fstab.
+pub(super) async fn mount_as_in_guide(cluster: &Cluster) -> Result<()> {
+    let n1 = cluster.node(1);
+    // A busy host stalls the nodes for seconds.
+    expect(n1, &format!("{INIT} --detection-ms 20000"), 0, VERIFIED).await?;
+    let make = format!("mkfs.gfs2 -O -p lock_dlm -t alpha:shared -j 3 -J 8 -r 32 {DISK}");
+    sh(n1, &make).await?;
+    // systemd waits for udev, which does not know the rig's link to the disk.
+    let mount = format!(
+        "mkdir -p /srv/shared
+         echo $(realpath {DISK}) /srv/shared gfs2 noatime,_netdev,nofail >>/etc/fstab
+         systemctl daemon-reload; systemctl start /srv/shared"
+    );
+    walkthrough::run(cluster, "all", &mount).await
 }
 
 async fn with_agent(ctx: Ctx) -> Result<()> {

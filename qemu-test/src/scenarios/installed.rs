@@ -8,8 +8,6 @@ use anyhow::Result;
 use anyhow::ensure;
 use tokio::task::JoinSet;
 
-use super::init::INIT;
-use super::init::VERIFIED;
 use super::walkthrough;
 use super::walkthrough::sh;
 use crate::cluster::Cluster;
@@ -135,22 +133,6 @@ pub(super) async fn share(nodes: &[&Node]) -> Result<()> {
         sh(node, &format!("mount {DISK} {MOUNT}")).await?;
     }
     Ok(())
-}
-
-/// Leaves three nodes as `docs/guide.md` does: a cluster, with a GFS2 on `/srv/shared` in fstab.
-pub(super) async fn mount_as_in_guide(cluster: &Cluster) -> Result<()> {
-    let n1 = cluster.node(1);
-    // A busy host stalls the nodes for seconds.
-    expect(n1, &format!("{INIT} --detection-ms 20000"), 0, VERIFIED).await?;
-    let make = format!("mkfs.gfs2 -O -p lock_dlm -t alpha:shared -j 3 -J 8 -r 32 {DISK}");
-    sh(n1, &make).await?;
-    // systemd waits for udev, which does not know the rig's link to the disk.
-    let mount = format!(
-        "mkdir -p /srv/shared
-         echo $(realpath {DISK}) /srv/shared gfs2 noatime,_netdev,nofail >>/etc/fstab
-         systemctl daemon-reload; systemctl start /srv/shared"
-    );
-    walkthrough::run(cluster, "all", &mount).await
 }
 
 pub(super) fn check_resets(cluster: &Cluster, expected: &[&str]) -> Result<()> {

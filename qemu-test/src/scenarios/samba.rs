@@ -7,6 +7,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+use super::init::mount_as_in_guide;
 use super::installed;
 use super::walkthrough;
 use super::walkthrough::Step;
@@ -48,8 +49,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     let mut spec = installed::spec(&ctx, 3);
     spec.memory_mib = 768;
     let cluster = installed::boot_as(&ctx, &spec).await?;
-    ctx.timed("guide", installed::mount_as_in_guide(&cluster))
-        .await?;
+    ctx.timed("guide", mount_as_in_guide(&cluster)).await?;
     ctx.timed("page", follow_page(&cluster)).await?;
     let fsid = sh(cluster.node(1), FSID).await?;
     ensure!(fsid != "0", "GFS2 has no fsid");

@@ -69,7 +69,7 @@ fn describes(facts: &[String], at: &str, value: &Value) -> bool {
     match value {
         Value::Null => is("null"),
         Value::Bool(_) => is("boolean"),
-        Value::Number(_) => is("integer"),
+        Value::Number(number) => is("number") || is("integer") && !number.is_f64(),
         Value::String(_) => is("string") || facts.contains(&format!("{at} may be {value}")),
         Value::Array(items) => is("array") && items.iter().all(item),
         Value::Object(fields) => is("object") && fields.iter().all(field),

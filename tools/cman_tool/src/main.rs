@@ -132,7 +132,6 @@ enum Command {
     /// Run the hook programs for each new event; cman-hooks.service does this
     Hooks(hooks::Arguments),
     /// Repeat late mounts or busy unmounts; dlm-mounts.service does this
-    #[command(hide = true)]
     Mounts { phase: mounts::Phase },
     /// List the nodes in the format of cman, for scripts; people want `node list`
     Nodes {

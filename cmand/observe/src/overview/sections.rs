@@ -60,7 +60,11 @@ impl Row {
     }
 }
 
-fn section(title: &'static str, if_empty: &str, rows: Result<Vec<Row>, &Unavailable>) -> Section {
+pub(super) fn section(
+    title: &'static str,
+    if_empty: &str,
+    rows: Result<Vec<Row>, &Unavailable>,
+) -> Section {
     let note = Text::new(&match rows.as_ref().map(Vec::len) {
         Err(error) => format!("{}.", error.message),
         Ok(0) => if_empty.to_owned(),
@@ -74,14 +78,6 @@ fn section(title: &'static str, if_empty: &str, rows: Result<Vec<Row>, &Unavaila
         note,
         columns: &[],
         rows,
-    }
-}
-
-pub(super) fn storage(snapshot: &Snapshot) -> Section {
-    let rows = super::storage::rows(snapshot);
-    Section {
-        columns: &super::storage::COLUMNS,
-        ..section("Storage", "No cluster file system is mounted.", Ok(rows))
     }
 }
 

@@ -7,13 +7,23 @@ use dlm_controld_client::hang::HANG;
 use dlm_controld_client::users::Usage;
 
 use super::sections::Row;
+use super::sections::Section;
+use super::sections::section;
 use super::text::Tone;
 use crate::health::lockspace_problem;
 use crate::snapshot::DlmControld;
 use crate::snapshot::Snapshot;
 
-/// The headings of [`rows`].
-pub(super) const COLUMNS: [&str; 4] = ["Mount point", "Storage", "Nodes", "Oldest wait"];
+pub(super) fn table(snapshot: &Snapshot) -> Section {
+    Section {
+        columns: &["Mount point", "Storage", "Nodes", "Oldest wait"],
+        ..section(
+            "Storage",
+            "No cluster file system is mounted.",
+            Ok(rows(snapshot)),
+        )
+    }
+}
 
 /// Includes the file systems that only `/etc/fstab` or this node's kernel knows.
 #[must_use]

@@ -32,6 +32,11 @@ pub(crate) fn complete(text: &str) -> String {
         read_ahead: from_value(json!({text: read_ahead})).unwrap(),
         peers: vec![from_value(peer).unwrap()],
     });
+    let member = json!({"node": 3, "mount_points": [text], "unlocked": false,
+        "oldest_wait_ms": 1500, "processes": [], "locks": [], "omitted": 0});
+    let storage = json!({"nodes": [],
+        "lockspaces": [{"name": text, "kind": "gfs2", "members": [member]}]});
+    observation.snapshot.dlm_controld.as_mut().unwrap().storage = from_value(storage).unwrap();
     let events = [
         (0, "fence_required"),
         (1, "fence_failed"),
@@ -63,6 +68,8 @@ fn metrics_report_the_state_in_base_units() {
         conclave_lun_read_age_seconds{lun="naa.1"} 2.5
         conclave_fence_events_total{event="failed"} 1.0
         conclave_fence_last_duration_seconds{node="x"} 4.21
+        conclave_storage_info{lockspace="x",kind="gfs2",mount_point="x"} 1.0
+        conclave_storage_oldest_wait_seconds{lockspace="x"} 1.5
         conclave_dlm_lockspace_running{lockspace="x"} 0.0
         conclave_dlm_delegated_files{lockspace="x"} 2.0
         conclave_dlm_last_recovery_seconds{lockspace="x"} 0.425

@@ -43,7 +43,7 @@ const PATH_LIMIT: usize = 256;
 const FILE_LIMIT: usize = 4096;
 
 /// How long the look-ups of one file system's paths may take.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
 
 struct Search<'a> {
     root: &'a Path,
@@ -106,19 +106,22 @@ pub(super) fn look_up(root: &Path, usage: &Use, inodes: &[Inode]) -> BTreeMap<u6
     found
 }
 
+/// The debugfs file `glocks`; `None` if the lockspace is not of a GFS2.
+pub(super) fn glock_lines(root: &Path, usage: &Use, deadline: Instant) -> Option<Lines> {
+    let table = name(&usage.gfs2_directory(root)?);
+    let path = root.join(format!("sys/kernel/debug/gfs2/{table}/glocks"));
+    Some(Lines::open(path, deadline))
+}
+
 impl Search<'_> {
     fn glocks(&mut self, usage: &Use, ids: &BTreeSet<GlockId>, deadline: Instant) {
-        let Some(table) = usage.gfs2_directory(self.root).map(|it| name(&it)) else {
+        let Some(mut lines) = glock_lines(self.root, usage, deadline) else {
             return;
         };
-        let path = self
-            .root
-            .join(format!("sys/kernel/debug/gfs2/{table}/glocks"));
-        let mut lines = Lines::open(path, deadline);
         let mut glocks = gfs2::glocks(&mut lines, |id| ids.contains(&id));
         self.found.problems.extend(lines.problem());
         if glocks.len() == WAIT_LIMIT || glocks.iter().any(|it| it.waiters.len() == WAIT_LIMIT) {
-            let text = format!("file system {table} has too many waits to read all");
+            let text = format!("GFS2 {} has too many waits to read all", usage.lockspace);
             self.found.problems.push(text);
         }
         self.name_flock_holders(usage, &mut glocks);
@@ -150,15 +153,16 @@ impl Search<'_> {
     }
 
     /// The paths of at least these objects, as far as they can be found. A glock has a generation
-    /// only on a node that holds it, where the look-up does not wait for it.
+    /// only on a node that holds it, where the look-up does not wait for it. That the lock has not
+    /// moved for a second also shows that the inode is not short-lived.
     fn files(&self, usage: &Use, objects: &BTreeSet<Object>) -> BTreeMap<Object, String> {
         let mut paths = self.open_files(&usage.devices);
         let glocks = self.found.glocks.get(&usage.lockspace).into_iter();
         let inodes = glocks.flatten().filter_map(|glock| {
-            let (number, generation) = (glock.id.number, glock.generation);
+            let (number, generation) = (glock.id.number, glock.generation?);
             let object = Object::Inode(number);
             let is_wanted = objects.contains(&object) && !paths.contains_key(&object);
-            (is_wanted && generation.is_some()).then_some(Inode { number, generation })
+            is_wanted.then_some(Inode { number, generation })
         });
         let found = look_up(self.root, usage, &Vec::from_iter(inodes));
         paths.extend(found.into_iter().map(|it| (Object::Inode(it.0), it.1)));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! This node's part of `dlm_tool hot`: traces the lock manager for some seconds. It blocks.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::thread::sleep;
@@ -11,11 +12,15 @@ use dlm_controld_client::hot::SAMPLE;
 use dlm_users::Kind;
 use dlm_users::Use;
 use dlm_users::files::text;
+use dlm_users::mounts;
+use dlm_users::paths;
 use dlm_users::paths::Inode;
+use dlm_waits::gfs2;
 use dlm_waits::hot::Answer;
 use dlm_waits::hot::Row;
 use dlm_waits::hot::Tally;
 use dlm_waits::names;
+use dlm_waits::names::Role;
 use nix::time::ClockId;
 
 use super::details;
@@ -36,6 +41,12 @@ const STEPS_PER_BURST: u32 = 10;
 /// program.
 const LOCKS_KB: u32 = 256;
 const PROGRAMS_KB: u32 = 8;
+
+/// A GFS2 file that does not last this long gets no path.
+const SHORTEST_LIFE: Duration = Duration::from_secs(1);
+
+/// The time for finding the inodes among a GFS2's cached ones.
+const GLOCKS_LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) fn sample() -> Answer {
     let root = Path::new("/");
@@ -111,13 +122,42 @@ fn trace(tally: &mut Tally) -> io::Result<bool> {
 }
 
 fn add_paths(usage: &Use, rows: &mut [Row]) {
-    let number = |row: &Row| names::decode(&row.lockspace, &row.name)?.object?.inode();
-    let inodes = rows.iter().filter_map(number).map(|number| Inode {
-        number,
-        generation: None,
-    });
-    let found = details::look_up(Path::new("/"), usage, &Vec::from_iter(inodes));
+    let number = |row: &Row| {
+        let meaning = names::decode(&row.lockspace, &row.name)?;
+        meaning
+            .object?
+            .inode()
+            .filter(|_| meaning.role == Role::Inode)
+    };
+    let found = find_paths(usage, &Vec::from_iter(rows.iter().filter_map(number)));
     for row in rows {
         row.path = number(row).and_then(|number| found.get(&number).cloned());
     }
+}
+
+/// GFS2 is asked only for an inode that was on the disk a while ago, and is cached at this moment;
+/// see [`paths::find`].
+fn find_paths(usage: &Use, numbers: &[u64]) -> BTreeMap<u64, String> {
+    let (root, mut found) = (Path::new("/"), BTreeMap::new());
+    let mounts = mounts::own(root);
+    let Some(mount) = usage.mounts(&mounts).next().filter(|_| !numbers.is_empty()) else {
+        return found;
+    };
+    let mut stored = paths::generations(mount, numbers, Instant::now() + details::LOOKUP_LIMIT);
+    let deadline = Instant::now() + SHORTEST_LIFE + GLOCKS_LIMIT;
+    let Some(mut lines) = details::glock_lines(root, usage, deadline) else {
+        let inode = |(number, generation)| Inode { number, generation };
+        return details::look_up(root, usage, &Vec::from_iter(stored.into_iter().map(inode)));
+    };
+    sleep(SHORTEST_LIFE);
+    while !stored.is_empty()
+        && let Some(line) = lines.next()
+    {
+        if let Some(inode) = gfs2::inode_line(&line)
+            && stored.remove(&inode.number) == Some(inode.generation)
+        {
+            found.extend(details::look_up(root, usage, &[inode]));
+        }
+    }
+    found
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Reads an inode's generation from the disk, without any lock.
 //!
-//! A lock moves only after its inode was written, so the disk is current enough. The kernel rejects
-//! a file handle with a wrong generation. The offsets are from `gfs2_ondisk.h` and `ocfs2_fs.h`.
+//! A lock moves only after its inode was written, but the disk also keeps deleted inodes.
+//! The offsets are from `gfs2_ondisk.h` and `ocfs2_fs.h`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

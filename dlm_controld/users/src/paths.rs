@@ -41,29 +41,50 @@ static RUNNING: Mutex<BTreeSet<(Device, u64)>> = Mutex::new(BTreeSet::new());
 pub struct Inode {
     /// Its number, which is that of its block.
     pub number: u64,
-    /// Tells it from earlier inodes in that block. `None` has it read from the disk.
-    pub generation: Option<u64>,
+    /// Tells it from earlier inodes in that block.
+    pub generation: u64,
 }
 
 /// The paths that are found before the deadline, by inode number. A directory's ends with a slash.
+///
+/// Pass only GFS2 inodes that are cached, and not about to be deleted. If the block of an uncached
+/// one is just being reused, GFS2 loads the old inode, and the file's creator then spins forever.
 #[must_use]
 pub fn find(mount: &Mount, inodes: &[Inode], deadline: Instant) -> BTreeMap<u64, String> {
+    let jobs = inodes.iter().map(|inode| (inode.number, *inode));
+    in_threads(mount, jobs, look_up, deadline)
+}
+
+/// The generations that the disk has for these inodes, which may have been deleted since.
+#[must_use]
+pub fn generations(mount: &Mount, numbers: &[u64], deadline: Instant) -> BTreeMap<u64, u64> {
+    let jobs = numbers.iter().map(|number| (*number, *number));
+    in_threads(mount, jobs, generation::read, deadline)
+}
+
+/// Runs a job for each inode number, unless an earlier one for it still hangs.
+fn in_threads<J: Send + 'static, T: Send + 'static>(
+    mount: &Mount,
+    jobs: impl Iterator<Item = (u64, J)>,
+    work: fn(&Mount, J) -> Option<T>,
+    deadline: Instant,
+) -> BTreeMap<u64, T> {
     let (sender, results) = mpsc::channel();
-    for inode in inodes.iter().copied() {
-        let key = (mount.device, inode.number);
+    for (number, job) in jobs {
+        let key = (mount.device, number);
         let mut all = running();
         if all.len() == THREADS_MAX || all.contains(&key) {
             continue;
         }
         let (mount, sender) = (mount.clone(), sender.clone());
-        let search = move || {
-            let path = look_up(&mount, inode);
+        let run = move || {
+            let result = work(&mount, job);
             running().remove(&key);
             // The caller may have given up.
-            let _ = path.map(|path| sender.send((inode.number, path)));
+            let _ = result.map(|result| sender.send((number, result)));
         };
         let thread = std::thread::Builder::new().name("path".to_owned());
-        all.extend(thread.spawn(search).map(|_| key));
+        all.extend(thread.spawn(run).map(|_| key));
     }
     drop(sender);
     let left = || deadline.saturating_duration_since(Instant::now());
@@ -80,7 +101,6 @@ fn look_up(mount: &Mount, inode: Inode) -> Option<String> {
         return Some(format!("{}/", mount.point.display()));
     }
     let generation = inode.generation;
-    let generation = generation.or_else(|| generation::read(mount, inode.number))?;
     let (kind, bytes) = if mount.kind == "gfs2" {
         let numbers = [generation, inode.number];
         (GFS2_HANDLE, numbers.map(u64::to_be_bytes).concat())

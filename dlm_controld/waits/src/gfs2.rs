@@ -6,6 +6,7 @@
 //! inode lock of every open file, which a blocked writer holds.
 
 use dlm_controld_core::waits::Mode;
+use dlm_users::paths::Inode;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -64,8 +65,8 @@ pub fn glocks(
                 waiters: Vec::new(),
                 generation: None,
             });
-        } else if let Some((generation, glock)) = inode_line(&line).zip(found.last_mut()) {
-            glock.generation = Some(generation);
+        } else if let Some((inode, glock)) = inode_line(&line).zip(found.last_mut()) {
+            glock.generation = Some(inode.generation);
         } else if let Some(((holds, user), glock)) = holder_line(&line).zip(found.last_mut()) {
             let (users, limit) = if holds {
                 (&mut glock.holders, HOLDER_LIMIT)
@@ -100,9 +101,15 @@ fn glock_line(line: &str) -> Option<GlockId> {
     })
 }
 
-fn inode_line(line: &str) -> Option<u64> {
+/// The inode in a line of `glocks`. Each one that this node has cached appears in such a line.
+#[must_use]
+pub fn inode_line(line: &str) -> Option<Inode> {
     let [numbers, ..] = fields(line, " I: ", ["n:", "t:", "f:", "d:"])?;
-    numbers.split_once('/')?.0.parse().ok()
+    let (generation, number) = numbers.split_once('/')?;
+    Some(Inode {
+        number: number.parse().ok()?,
+        generation: generation.parse().ok()?,
+    })
 }
 
 fn holder_line(line: &str) -> Option<(bool, (u32, Mode))> {

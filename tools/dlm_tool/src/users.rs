@@ -2,6 +2,7 @@
 //! `dlm_tool users`: prints who has each file system, volume and lock of the cluster.
 
 use std::io::Write;
+use std::path::Path;
 
 use anyhow::ensure;
 use cluster_cli::one_line;
@@ -17,18 +18,20 @@ use dlm_controld_client::users::by_unit;
 /// The exit status if all nodes have answered, and none uses the lockspace.
 const UNUSED: u8 = 2;
 
-/// Prints the listing, or that of the lockspace or volume group `name`.
+/// Prints the listing, or that of one lockspace, volume group, lock table or mount point.
 pub(crate) fn print(
     out: &mut impl Write,
     mut report: Users,
     name: Option<&str>,
     json: bool,
 ) -> anyhow::Result<u8> {
-    let is_meant = |usage: &mut Usage| {
-        let group = usage.name.strip_prefix("lvm_");
-        name.is_none_or(|name| usage.name == name || group == Some(name))
-    };
-    let meant = report.lockspaces.extract_if(.., is_meant).collect();
+    let is_meant = |usage: &mut Usage| name.is_none_or(|name| is_called(usage, name));
+    let meant = Vec::from_iter(report.lockspaces.extract_if(.., is_meant));
+    // A device, or a directory below the mount point, may well be in use.
+    ensure!(
+        !meant.is_empty() || name.is_none_or(|name| !name.contains(['/', '='])),
+        "no node has mounted anything there; name the lockspace or the lock table, not a device"
+    );
     let others = std::mem::replace(&mut report.lockspaces, meant);
     let mut nodes = report.nodes.iter();
     let absent = nodes.find(|node| !node.answered && !node.problems.is_empty());
@@ -54,6 +57,20 @@ pub(crate) fn print(
     } else {
         exit::OK
     })
+}
+
+fn is_called(usage: &Usage, name: &str) -> bool {
+    let of_table = name.split_once(':').map(|(_, lockspace)| lockspace);
+    let mut points = usage.members.iter().flat_map(|it| &it.mount_points);
+    // OCFS2's lockspace is its UUID, without hyphens and in capitals.
+    [
+        Some(name),
+        of_table,
+        Some(&name.replace('-', "").to_uppercase()),
+    ]
+    .contains(&Some(&usage.name))
+        || usage.name.strip_prefix("lvm_") == Some(name)
+        || points.any(|point| Path::new(point) == Path::new(name))
 }
 
 /// Names the others, because a misspelt name must not look like an unmounted file system.
@@ -112,7 +129,12 @@ mod tests {
         let report = include_str!("../fixtures/users.json");
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/users.txt");
         cluster_cli::testing::is_as_reviewed(path, &printed(report, None).1);
-        assert_eq!(printed(report, Some("data")).0, Some(0));
+        for name in ["data", "web", "alpha:web", "/srv/web/"] {
+            assert_eq!(printed(report, Some(name)).0, Some(0), "{name}");
+        }
+        for name in ["/dev/data/web", "data/web", "UUID=1"] {
+            assert_eq!(printed(report, Some(name)), (None, String::new()), "{name}");
+        }
         let (status, text) = printed(report, Some("wbe"));
         assert_eq!(status, Some(UNUSED));
         assert!(text.ends_with("are web, lvm_data, apps\n"), "{text}");

@@ -81,7 +81,9 @@ pub(super) async fn search(local: &Arc<Local>, peers: &Peers) {
             };
             observed.hangs.insert(name, hang);
         }
-        causes.retain(|name, it| observed.hangs.contains_key(name) && it.0.elapsed() < CAUSE_REUSE);
+        causes.retain(|name, (found_at, _)| {
+            observed.hangs.contains_key(name) && found_at.elapsed() < CAUSE_REUSE
+        });
         local.observed.send_replace(observed);
         tokio::time::sleep((cost * PAUSE_FACTOR).clamp(INTERVAL, HANG)).await;
     }
@@ -105,7 +107,7 @@ fn look(local: &Local, sleepers: &mut Sleepers) -> (States, Duration) {
         return Default::default();
     }
     // A recovery is reported by itself, and a read would compete with it.
-    let spaces = local.overview().map(|it| it.1).unwrap_or_default();
+    let spaces = local.overview().map(|(_, all)| all).unwrap_or_default();
     uses.retain(|it| {
         spaces
             .get(&it.lockspace)

@@ -11,6 +11,21 @@ use crate::files::entries;
 use crate::files::text;
 use crate::mounts;
 
+/// A loop device and the file behind it.
+struct Loop {
+    device: Device,
+    file: PathBuf,
+}
+
+impl Loop {
+    /// The one with this directory in sysfs.
+    fn at(directory: &Path) -> Option<Self> {
+        let file = PathBuf::from(text(&directory.join("loop/backing_file")));
+        let device = Device::of_directory(directory)?;
+        file.has_root().then_some(Self { device, file })
+    }
+}
+
 /// Those on a lockspace's devices, in the order in which they can be removed.
 #[must_use]
 pub fn on(root: &Path, usage: &Use) -> Vec<Device> {
@@ -26,15 +41,8 @@ pub fn on(root: &Path, usage: &Use) -> Vec<Device> {
 #[must_use]
 pub fn above(root: &Path, bottom: &[Device]) -> Vec<Device> {
     let mounts = mounts::own(root);
-    let backed = |block: PathBuf| {
-        let file = PathBuf::from(text(&block.join("loop/backing_file")));
-        Some((
-            Device::of_directory(&block).filter(|_| file.has_root())?,
-            file,
-        ))
-    };
-    let blocks = entries(&root.join("sys/block")).into_iter();
-    let loops = Vec::from_iter(blocks.filter_map(backed));
+    let blocks = entries(&root.join("sys/block"));
+    let loops = Vec::from_iter(blocks.iter().filter_map(|block| Loop::at(block)));
     let mut found = bottom.to_vec();
     let mut next = 0;
     while let Some(&device) = found.get(next) {
@@ -44,8 +52,8 @@ pub fn above(root: &Path, bottom: &[Device]) -> Vec<Device> {
         upper.extend(entries(&directory.join("holders")));
         let own = mounts.iter().filter(|mount| mount.device == device);
         let paths = Vec::from_iter(own.map(|it| it.point.clone()).chain(device.file(root)));
-        let has = |file: &PathBuf| paths.iter().any(|path| file.starts_with(path));
-        let images = loops.iter().filter(|it| has(&it.1)).map(|it| it.0);
+        let rests_on_it = |image: &&Loop| paths.iter().any(|path| image.file.starts_with(path));
+        let images = loops.iter().filter(rests_on_it).map(|image| image.device);
         let holders = upper.iter().filter_map(|it| Device::of_directory(it));
         for device in holders.chain(images) {
             if !found.contains(&device) {
@@ -75,8 +83,9 @@ pub fn removal(root: &Path, device: Device) -> Option<[&'static str; 2]> {
         ("md", ["mdadm", "--stop"]),
     ];
     let directory = device.directory(root);
-    let found = commands.iter().find(|it| directory.join(it.0).exists());
-    found.map(|it| it.1)
+    commands
+        .into_iter()
+        .find_map(|(driver, command)| directory.join(driver).exists().then_some(command))
 }
 
 #[cfg(test)]

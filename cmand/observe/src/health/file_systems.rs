@@ -90,8 +90,10 @@ impl Findings<'_> {
     }
 
     fn options(&mut self, mounted: &Mounted, cluster: &str) {
-        let (mount, table) = (&mounted.mount, mounted.unlocked_table.as_ref());
-        let mut hazards = Vec::from_iter(HAZARDS.iter().filter(|it| mount.has(it.0)).copied());
+        let mount = &mounted.mount;
+        let table = mounted.unlocked_table.as_ref();
+        let mut hazards = HAZARDS.to_vec();
+        hazards.retain(|(option, ..)| mount.has(option));
         // With another lock table, it is a snapshot or a local file system.
         let is_renamed = mount.options.iter().any(|it| it.starts_with("locktable="));
         let is_of_cluster = |it: &String| it.starts_with(&format!("{cluster}:")) && !is_renamed;

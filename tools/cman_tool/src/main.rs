@@ -346,6 +346,9 @@ const SCHEMAS: &schema::Schemas = &[
 ];
 
 fn main() -> ExitCode {
+    if let Some(status) = fence_agent::become_helper_if_asked() {
+        return status;
+    }
     if help::is_all_wanted() {
         let written = help::write_all(&mut Output::lock(), CommandLine::command());
         return ExitCode::from(written.map_or(exit::FAILED, |()| exit::OK));

@@ -4,6 +4,18 @@
 use std::fs;
 use std::process::Command;
 
+/// `init` tests the devices itself, so their agents start it in place of `ipmitool`.
+#[test]
+fn the_tool_serves_as_the_helper_of_an_agent() {
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_cman_tool"));
+    tool.args(["power", "-P", "withheld-by-fenced"]);
+    tool.envs([
+        ("FENCED_IPMITOOL", "echo"),
+        ("IPMITOOL_PASSWORD", "hunter2"),
+    ]);
+    assert_eq!(tool.output().unwrap().stdout, b"power -E\n");
+}
+
 #[test]
 fn a_secrets_file_is_refused_only_if_it_cannot_work() {
     let directory = std::env::temp_dir().join(format!("cman_tool-secrets-{}", std::process::id()));

@@ -146,10 +146,11 @@ async fn files(stack: &Stack) -> Result<()> {
     )
     .await?;
     let text = report.to_string();
-    ensure!(
-        report["waits"].as_array().map(Vec::len) == Some(2),
-        "{text}"
-    );
+    // GFS2 may be waiting for a lock of its own at that moment.
+    let waits = report["waits"].as_array().into_iter().flatten();
+    let number: u64 = inode.parse()?;
+    let own = waits.filter(|wait| wait["resource"]["inode"] == number);
+    ensure!(own.count() == 2, "{text}");
     ensure!(
         !text.contains("plocktest") && !text.contains(MOUNT),
         "{text}"
